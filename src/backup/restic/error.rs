@@ -1,13 +1,19 @@
 //! Why restic has failed, and what to do about it. No text here contains a password.
 
 use std::io;
+use std::path::PathBuf;
 
-use crate::MISSING_HINT;
+use crate::{MISSING_HINT, Version};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{}", MISSING_HINT)]
     Missing,
+    #[error(
+        "restic {version} at {} is too old: install version 0.14 or later, or set SKIFF_RESTIC to its path",
+        path.display()
+    )]
+    TooOld { path: PathBuf, version: Version },
     #[error("cannot {action}: {cause}")]
     Io { action: &'static str, cause: io::Error },
     #[error("cannot confine restic: {0}")]
@@ -25,7 +31,7 @@ pub enum Error {
     Locked,
     #[error("the password does not open the repository: it was made with another master key, or its key is damaged")]
     WrongPassword,
-    #[error("the repository is damaged; examine it with `restic check`: {0}")]
+    #[error("the repository is damaged: {0}")]
     Damaged(String),
     #[error("cannot back up all files: {0}")]
     Unreadable(String),

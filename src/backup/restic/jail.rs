@@ -80,12 +80,14 @@ fn become_restic() -> io::Result<Infallible> {
             enter(&root.path).map_err(failed("enter", &root.path))?;
             let mut command = Command::new("/restic");
             command.env("RESTIC_CACHE_DIR", "/cache").env("TMPDIR", "/tmp").env("LD_LIBRARY_PATH", root.library_path);
+            // `repair packs` writes into its working directory.
+            command.current_dir("/tmp");
             command
         }
         Err(_) if plan.volume.is_none() => {
             let mut command = Command::new(&plan.program);
             command.env("RESTIC_CACHE_DIR", plan.cache.as_ref().unwrap_or(&plan.temporary));
-            command.env("TMPDIR", &plan.temporary);
+            command.env("TMPDIR", &plan.temporary).current_dir(&plan.temporary);
             command
         }
         Err(error) => return Err(error),

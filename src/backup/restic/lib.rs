@@ -7,16 +7,18 @@ mod cgroup;
 mod error;
 mod gateway;
 pub mod jail;
+mod locks;
 mod output;
 mod process;
+mod program;
 mod relay;
 mod scratch;
 mod shared;
 mod sizing;
 mod stats;
 mod version;
+mod view;
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -26,13 +28,16 @@ use http::Method;
 
 pub use error::Error;
 pub use gateway::Gateway;
+pub use program::{Program, find, installed};
 pub use relay::upload;
 pub use shared::Shared;
 pub use version::Version;
 
 use self::process::{Finished, Invocation, Operation};
 use self::relay::Presence;
+use self::view::View;
 use skiff_base::beneath::Dir;
+use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_volume_api::backups::{Progress, RepositoryId};
 use skiff_volume_api::jobs::Limits;
@@ -44,8 +49,6 @@ pub const MISSING_HINT: &str = "restic is not installed: install version 0.14 or
 pub const DRAFT_TAG: &str = "skiff-draft";
 /// The volume's path in the jail, and so in every snapshot.
 const DATA: &str = "/data";
-/// A service may have a short `PATH`.
-const USUAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/bin", "/bin", "/opt/bin"];
 
 pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, std::io::Error>;
 
@@ -71,7 +74,7 @@ pub struct Repository {
 pub struct BackupOptions {
     /// Without commas.
     pub tags: Vec<String>,
-    /// The snapshot with which unchanged files are recognized. Without it, or if it is gone, that is the newest.
+    /// The snapshot with which unchanged files are recognized. Without it, or if it is gone, all files are read.
     pub parent: Option<String>,
     /// The snapshot's time, in whole seconds; `None` is the start of restic.
     pub time: Option<Timestamp>,
@@ -100,19 +103,6 @@ pub struct Snapshot {
     pub parent: Option<String>,
     /// Whether a command such as `repair snapshots`, `rewrite` or `tag` has made it from another snapshot.
     pub is_rewritten: bool,
-}
-
-/// The program: `SKIFF_RESTIC`, or else the first in `PATH` and the usual folders.
-pub fn find() -> Option<PathBuf> {
-    let is_program =
-        |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
-    if let Some(named) = std::env::var_os("SKIFF_RESTIC").filter(|named| !named.is_empty()) {
-        return std::path::absolute(named).ok().filter(is_program);
-    }
-
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
-    folders.chain(USUAL_FOLDERS.map(PathBuf::from)).map(|folder| folder.join("restic")).find(is_program)
 }
 
 impl Repository {
@@ -145,7 +135,7 @@ impl Repository {
         let mut arguments = backup_arguments(&options);
         arguments.extend(words(&self.version().await?.backup_flags()));
         let invocation = Invocation { shared: options.shared, ..Invocation::on(dir, Operation::Backup, arguments)? };
-        let finished = self.invoke(invocation, progress).await?;
+        let finished = process::run(self, invocation, progress).await?;
         match (finished.saved_snapshot, finished.output.totals) {
             (Some(snapshot_id), Some(totals)) => {
                 Ok(Summary { snapshot_id, bytes: totals.bytes, added_bytes: finished.uploaded_bytes })
@@ -163,9 +153,20 @@ impl Repository {
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<(), Error> {
         let id = checked_id(&snapshot.id)?;
-        let mut arguments = words(&["restore", "--json", "--no-lock", "--verify", "--target=/", "--include", DATA, id]);
-        arguments.extend(words(&self.version().await?.restore_flags()));
-        self.invoke(Invocation::on(into, Operation::Restore, arguments)?, progress).await.map(drop)
+        let flags = self.version().await?.restore_flags();
+        let with = |more: &[&str]| {
+            let common = ["restore", "--json", "--no-lock", "--target=/", "--include", DATA, id];
+            Invocation::on(into, Operation::Restore, words(&[&common[..], &flags, more].concat()))
+        };
+        if !process::run(self, with(&["--verify"])?, progress).await?.output.has_refused_labels {
+            return Ok(());
+        }
+
+        // restic 0.17.1 to 0.17.3 cannot be told to leave labels alone. They restore all else, but then do not verify it.
+        match process::run(self, with(&["--dry-run", "--overwrite=always"])?, &|_| ()).await?.output.totals {
+            Some(totals) if totals.restored_bytes == 0 => Ok(()),
+            _ => Err(Error::Unwritable("the files differ from those in the backup".into())),
+        }
     }
 
     /// Fails for a snapshot without `/data`, of which restic would restore nothing and succeed.
@@ -176,7 +177,12 @@ impl Repository {
 
     /// Of the program.
     pub async fn version(&self) -> Result<Version, Error> {
-        Ok(Version::parse(&self.run(Operation::Manage, words(&["version"])).await?.output.text()))
+        Ok(Scope::blocking(installed).await?.version)
+    }
+
+    /// Where this machine keeps what it knows of the repository. It goes after 14 days without use.
+    pub fn cache_folder(&self) -> PathBuf {
+        scratch::cache_folder(&self.cache_dir, &self.id)
     }
 
     /// The snapshots that restic can read, oldest first. Takes no lock.
@@ -184,9 +190,17 @@ impl Repository {
         self.list(&[]).await
     }
 
-    /// Removes the data that no snapshot needs.
-    pub async fn prune(&self) -> Result<(), Error> {
-        self.run(Operation::Manage, words(&["prune"])).await.map(drop)
+    /// Removes the data that no snapshot needs. Before it deletes a pack that is partly needed, it copies that part.
+    /// It does so for packs of at most `repack_bytes_max` in all.
+    pub async fn prune(&self, repack_bytes_max: Option<u64>) -> Result<(), Error> {
+        let mut arguments = words(&["prune"]);
+        arguments.extend(repack_bytes_max.map(|bytes| format!("--max-repack-size={bytes}")));
+        self.run(Operation::Manage, arguments).await.map(drop)
+    }
+
+    /// Fails unless the password, a key and the config fit together. Takes no lock.
+    pub async fn check_keys(&self) -> Result<(), Error> {
+        self.run(Operation::Check, words(&["cat", "config", "--no-lock"])).await.map(drop)
     }
 
     /// Checks the structure, and reads one of at most 256 `parts` of the data. `part` counts from 1, and wraps around.
@@ -194,10 +208,36 @@ impl Repository {
         self.run(Operation::Check, words(&["check", &subset_argument(part, parts)])).await.map(drop)
     }
 
-    /// Removes the locks that nobody has renewed for 30 minutes. An operation that meets a lock does this by itself.
+    /// Checks that the index and the packs have all that the snapshots refer to.
+    pub async fn check_structure(&self) -> Result<(), Error> {
+        // The lock would fail the backups of others. Without it, their prune can look like damage.
+        match self.run(Operation::Check, words(&["check", "--no-lock"])).await {
+            Err(Error::Damaged(_)) => self.run(Operation::Check, words(&["check"])).await.map(drop),
+            checked => checked.map(drop),
+        }
+    }
+
+    /// As [`Self::check_structure`], for some snapshots. It trusts the cache, so the files must be known to be sound.
+    pub async fn check_snapshots(&self, ids: &[String]) -> Result<(), Error> {
+        let view = View { backend: self.backend.clone(), snapshot_ids: ids.to_vec() };
+        let viewed = Self { backend: Arc::new(view), ..self.clone() };
+        viewed.run(Operation::Manage, words(&["check", "--with-cache"])).await.map(drop)
+    }
+
+    /// Makes the index list the packs that exist, and no others. A backup then stores what is missing again.
+    pub async fn reindex(&self) -> Result<(), Error> {
+        self.run(Operation::Check, words(self.version().await?.reindex_command())).await.map(drop)
+    }
+
+    /// Replaces a damaged pack with what is readable in it. Needs [`Version::salvages_packs`].
+    pub async fn salvage(&self, pack: &str) -> Result<(), Error> {
+        self.run(Operation::Manage, words(&["repair", "packs", checked_id(pack)?])).await.map(drop)
+    }
+
+    /// Removes the locks that nobody has renewed for 30 minutes by this machine's clock, and those of this machine's
+    /// processes that have ended.
     pub async fn unlock(&self) -> Result<(), Error> {
-        let invocation = Invocation::new(Operation::Manage, words(&["unlock"]));
-        process::run(self, invocation, &|_| ()).await.map(drop)
+        self.run(Operation::Manage, words(&["unlock"])).await.map(drop)
     }
 
     async fn list(&self, ids: &[&str]) -> Result<Vec<Snapshot>, Error> {
@@ -207,17 +247,7 @@ impl Repository {
     }
 
     async fn run(&self, operation: Operation, arguments: Vec<String>) -> Result<Finished, Error> {
-        self.invoke(Invocation::new(operation, arguments), &|_| ()).await
-    }
-
-    async fn invoke(&self, invocation: Invocation, progress: &(dyn Fn(Progress) + Sync)) -> Result<Finished, Error> {
-        // restic respects even a stale lock.
-        let result = process::run(self, invocation.clone(), progress).await;
-        if !matches!(result, Err(Error::Locked)) {
-            return result;
-        }
-        self.unlock().await?;
-        process::run(self, invocation, progress).await
+        process::run(self, Invocation::new(operation, arguments), &|_| ()).await
     }
 }
 
@@ -226,7 +256,8 @@ fn backup_arguments(options: &BackupOptions) -> Vec<String> {
     // that: it costs a copied file another read, but no upload, and size and mtime alone would miss changes.
     let mut arguments = words(&["backup", "--json", "--host=skiff"]);
     arguments.extend(options.tags.iter().map(|tag| format!("--tag={tag}")));
-    arguments.extend(options.parent.iter().map(|parent| format!("--parent={parent}")));
+    // restic would take the newest snapshot for the parent, and fail if any snapshot is damaged.
+    arguments.push(options.parent.as_ref().map_or("--force".to_owned(), |parent| format!("--parent={parent}")));
     // In restic's time zone, which is UTC.
     arguments
         .extend(options.time.map(|time| format!("--time={}", time.to_string().replace('T', " ").replace('Z', ""))));
@@ -270,6 +301,11 @@ mod tests {
             backup_arguments(&options).join("|"),
             "backup|--json|--host=skiff|--tag=--help|--parent=ab|--time=1970-01-01 00:01:01|/data"
         );
+    }
+
+    #[test]
+    fn a_backup_without_a_parent_relies_on_no_snapshot() {
+        assert!(backup_arguments(&BackupOptions::default()).contains(&"--force".to_owned()));
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub struct Output {
     /// The first error with a file that has not just vanished.
     pub file_error: Option<String>,
     pub has_vanished_files: bool,
+    /// A restore could not set or remove the label of a security module.
+    pub has_refused_labels: bool,
     is_locked: bool,
     listing: Option<String>,
     tail: VecDeque<String>,
@@ -32,7 +34,10 @@ pub struct Output {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Totals {
+    /// Of a backup.
     pub bytes: u64,
+    /// What a restore has written, or would write.
+    pub restored_bytes: u64,
 }
 
 /// Splits a stream into lines, and cuts off what is too long.
@@ -93,7 +98,10 @@ impl Output {
                 let bytes_done = message.bytes_done.max(message.bytes_restored);
                 self.progress = Some(Progress { bytes_done, bytes_total: message.total_bytes });
             }
-            "summary" => self.totals = Some(Totals { bytes: message.total_bytes_processed }),
+            "summary" => {
+                let restored_bytes = message.bytes_restored;
+                self.totals = Some(Totals { bytes: message.total_bytes_processed, restored_bytes });
+            }
             // The answer of `stats` has no type.
             "" if message.total_size.is_some() => self.total_size = message.total_size,
             // The scan only estimates the size.
@@ -114,10 +122,11 @@ impl Output {
 
     /// The error of a process that has failed for a reason of its own.
     pub fn error(&self) -> Error {
-        const DAMAGE: [&str; 7] = [
+        const DAMAGE: [&str; 8] = [
             "ciphertext verification failed",
             "invalid data returned",
             "contains errors",
+            "LoadIndex returned errors",
             "not found in repository",
             "not found in index",
             "is damaged",
@@ -169,6 +178,8 @@ impl Output {
         });
         if has_vanished {
             self.has_vanished_files = true;
+        } else if message.during == "restore" && text.as_ref().is_some_and(|text| says_label(text, &message.item)) {
+            self.has_refused_labels = true;
         } else {
             self.note_file_error(&format!("{}: {}", message.item, text.as_deref().unwrap_or("restic gives no reason")));
         }
@@ -194,6 +205,12 @@ impl Output {
     fn note_file_error(&mut self, error: &str) {
         self.file_error.get_or_insert_with(|| abbreviate(error, 2 * TAIL_LINE_BYTES_MAX).into_owned());
     }
+}
+
+/// Whether the error is `xattr.OPERATION PATH security.NAME: CAUSE`. Labels belong to their machine, capabilities do not.
+fn says_label(error: &str, path: &str) -> bool {
+    let attribute = || error.strip_prefix("xattr.")?.split_once(' ')?.1.strip_prefix(path)?.strip_prefix(" security.");
+    attribute().is_some_and(|name| !name.starts_with("capability:"))
 }
 
 /// Only the end counts: a pod chooses the file name before it.
@@ -252,13 +269,26 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_may_be_refused_a_label_but_no_other_attribute() {
+        let is_tolerated = |path: &str, rest: &str| {
+            let error = serde_json::json!({"message": format!("xattr.LSet {path} {rest}: operation not permitted")});
+            let line = serde_json::json!({"message_type": "error", "error": error, "during": "restore", "item": path});
+            let output = read(&line.to_string());
+            output.has_refused_labels && output.file_error.is_none()
+        };
+        assert!(is_tolerated("/data/a b", "security.selinux"));
+        assert!(!is_tolerated("/data/a", "security.capability"));
+        assert!(!is_tolerated("/data/a security.selinux", "user.note"));
+    }
+
+    #[test]
     fn progress_and_totals_are_read() {
         let output = read(
             r#"{"message_type":"status","percent_done":0.004,"total_files":6,"files_restored":1,"total_bytes":3145731,"bytes_restored":12918}
             {"message_type":"summary","files_new":0,"data_added":338,"total_bytes_processed":7,"snapshot_id":"3981ce7b"}"#,
         );
         assert_eq!(output.progress, Some(Progress { bytes_done: 12_918, bytes_total: 3_145_731 }));
-        assert_eq!(output.totals, Some(Totals { bytes: 7 }));
+        assert_eq!(output.totals, Some(Totals { bytes: 7, restored_bytes: 0 }));
     }
 
     #[test]

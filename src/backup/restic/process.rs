@@ -20,6 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::cgroup::Cgroup;
 use crate::jail::{self, Access, Plan};
+use crate::locks;
 use crate::output::{Lines, Output};
 use crate::relay::{self, Relay, Traffic};
 use crate::scratch::Scratch;
@@ -47,7 +48,6 @@ pub enum Operation {
     Manage,
 }
 
-#[derive(Clone)]
 pub struct Invocation {
     pub operation: Operation,
     pub arguments: Vec<String>,
@@ -130,11 +130,16 @@ async fn supervise(
     invocation: Invocation,
     reporter: watch::Sender<Progress>,
 ) -> Result<Finished, Error> {
-    let program = crate::find().ok_or(Error::Missing)?;
+    let program = Scope::blocking(crate::installed).await?.path;
     let secret = hex(&random_bytes::<16>());
     let name = hex(&random_bytes::<16>());
     let (listener, url) = relay::listen(&secret).await.map_err(Error::io("listen on loopback for restic"))?;
-    let relay = Relay::new(repository.backend.clone(), &secret);
+    let lock_record = locks::Record::new(&repository.cache_folder(), &repository.id, &name);
+    let relay = Relay::new(repository.backend.clone(), &secret, lock_record);
+
+    // If that fails, restic has the same trouble with the destination, and its error is the one to show.
+    let orphans = locks::release_orphans(&*repository.backend, repository.cache_folder(), repository.id.clone());
+    let _ = tokio::time::timeout(relay::RELEASE_TIMEOUT, orphans).await;
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let sizing = Sizing::new(repository.limits, skiff_base::memory::available_bytes(), cores);
@@ -225,9 +230,11 @@ fn progress_of(operation: Operation, reported: Option<Progress>, traffic: &mut T
 fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Option<String>) -> Result<(), Error> {
     let code = exit.status.code();
     let only_lacks_vanished = operation == Operation::Backup && code == Some(INCOMPLETE) && output.has_vanished_files;
+    // The summary follows the last file.
+    let only_lacks_labels = code == Some(1) && output.has_refused_labels && output.totals.is_some();
     // restic leaves a snapshot that it cannot load out of a list, and succeeds.
     let is_short_list = operation == Operation::List && backend_cause.is_some();
-    if (code == Some(0) || only_lacks_vanished) && output.file_error.is_none() && !is_short_list {
+    if (code == Some(0) || only_lacks_vanished || only_lacks_labels) && output.file_error.is_none() && !is_short_list {
         return Ok(());
     }
 
@@ -278,6 +285,9 @@ impl Launch {
                 Operation::List | Operation::Check | Operation::Manage => None,
             },
         };
+        if plan.cache.is_some() {
+            scratch.verify_cache();
+        }
         let plan = serde_json::to_string(&plan).map_err(io::Error::from).map_err(Error::io("start restic"))?;
         let volume = invocation.dir.map(|dir| dir.as_file().try_clone()).transpose();
         let volume = volume.map_err(Error::io("open the volume"))?;

@@ -24,8 +24,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
+use crate::locks::Record;
 use crate::{Backend, Body, Error};
 use skiff_base::error::ErrorChain;
+use skiff_base::service::Scope;
 use skiff_base::text::abbreviate;
 use skiff_security::same_secret;
 use skiff_transport::listener::{Budget, Class, Limits, Place, Source, WhenFull};
@@ -42,6 +44,8 @@ const UPLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 const BUFFERED_BYTES_MAX: u64 = 48 << 20;
 /// Of the requests that skiff makes itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(60);
+/// For the removal of locks that a process has left.
+pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTIONS_MAX: usize = 64;
 const FAILURES_MAX: usize = 64;
 const BUFFER_BYTES_MAX: usize = 128 << 10;
@@ -52,6 +56,7 @@ pub struct Relay {
     backend: Arc<dyn Backend>,
     authorization: String,
     traffic: Mutex<Traffic>,
+    lock_record: Record,
     /// Each open request has a clone.
     open: Arc<()>,
 }
@@ -138,9 +143,10 @@ pub async fn upload(
 }
 
 impl Relay {
-    pub fn new(backend: Arc<dyn Backend>, secret: &str) -> Arc<Self> {
+    pub fn new(backend: Arc<dyn Backend>, secret: &str, lock_record: Record) -> Arc<Self> {
         let authorization = format!("Basic {}", STANDARD.encode(format!("skiff:{secret}")));
-        Arc::new(Self { backend, authorization, traffic: Mutex::new(Traffic::new(Instant::now())), open: Arc::new(()) })
+        let traffic = Mutex::new(Traffic::new(Instant::now()));
+        Arc::new(Self { backend, authorization, traffic, lock_record, open: Arc::new(()) })
     }
 
     pub fn traffic(&self) -> MutexGuard<'_, Traffic> {
@@ -170,16 +176,29 @@ impl Relay {
     }
 
     /// Removes the locks of a process that has ended. They would keep others out for 30 minutes.
-    pub async fn release_locks(&self) {
+    pub async fn release_locks(self: &Arc<Self>) {
         let locks = std::mem::take(&mut self.traffic().locks);
         let release = async {
             for path in locks {
-                if let Err(error) = ask(&*self.backend, Method::DELETE, &path).await {
-                    tracing::debug!(%error, "cannot remove a lock of restic");
-                }
+                ask(&*self.backend, Method::DELETE, &path).await?;
             }
+            Ok::<(), Error>(())
         };
-        let _ = timeout(Duration::from_secs(10), release).await;
+
+        if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, release).await {
+            let relay = self.clone();
+            Scope::blocking(move || relay.lock_record.discard()).await;
+        } else {
+            tracing::debug!("cannot remove a lock of restic; the next process will try again");
+        }
+    }
+
+    async fn record_locks(self: &Arc<Self>) {
+        let locks = Vec::from_iter(self.traffic().locks.iter().cloned());
+        let relay = self.clone();
+        if let Err(error) = Scope::blocking(move || relay.lock_record.write(&locks)).await {
+            tracing::debug!(%error, "cannot record a lock of restic; after a crash, it has to expire");
+        }
     }
 
     fn connection(self: Arc<Self>, stream: TcpStream, place: Arc<Place>) -> BoxFuture<'static, ()> {
@@ -220,6 +239,9 @@ impl Relay {
             return bare(StatusCode::FORBIDDEN);
         }
         let _open = self.open.clone();
+        if call.is_new_lock() {
+            self.record_locks().await;
+        }
 
         let (mut head, body) = request.into_parts();
         for name in [header::AUTHORIZATION, header::HOST, header::CONNECTION, header::ACCEPT_ENCODING] {
@@ -277,6 +299,10 @@ impl Relay {
 }
 
 impl Call {
+    fn is_new_lock(&self) -> bool {
+        self.method == Method::POST && self.path.starts_with("/locks/")
+    }
+
     fn is_pack(&self) -> bool {
         self.path.starts_with("/data/")
     }
@@ -323,7 +349,7 @@ impl Traffic {
         }
         self.uploads.insert(call.path.clone(), bytes);
         // A lock may get stored although no answer arrives.
-        if call.path.starts_with("/locks/") && self.locks.len() < FAILURES_MAX {
+        if call.is_new_lock() && self.locks.len() < FAILURES_MAX {
             self.locks.insert(call.path.clone());
         }
         !(self.refuses_snapshots && call.path.starts_with("/snapshots/"))

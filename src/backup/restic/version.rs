@@ -1,5 +1,7 @@
 //! What the versions of restic differ in. Pure.
 
+use std::fmt;
+
 /// The minor and the patch number of a version 0.x. Any other counts as the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version(u32, u32);
@@ -10,6 +12,16 @@ impl Version {
         let rest = text.split_once("restic 0.").map_or("", |(_, rest)| rest);
         let mut numbers = rest.split(['.', '-', ' ']).map_while(|number| number.parse().ok());
         Self(numbers.next().unwrap_or(u32::MAX), numbers.next().unwrap_or(0))
+    }
+
+    /// Whether it cannot open a repository with compression.
+    pub(crate) fn is_too_old(self) -> bool {
+        self < Self(14, 0)
+    }
+
+    /// Whether it can save what is readable in a damaged pack.
+    pub fn salvages_packs(self) -> bool {
+        self >= Self(17, 0)
     }
 
     /// Whether a restore leaves the holes of sparse files.
@@ -25,6 +37,10 @@ impl Version {
     /// Whether a restore can leave out the attributes in `security.*`, which it may not set.
     pub fn skips_labels(self) -> bool {
         self >= Self(18, 0)
+    }
+
+    pub(crate) fn reindex_command(self) -> &'static [&'static str] {
+        if self >= Self(16, 0) { &["repair", "index"] } else { &["rebuild-index"] }
     }
 
     pub(crate) fn backup_flags(self) -> Vec<&'static str> {
@@ -45,9 +61,22 @@ impl Version {
     }
 }
 
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "0.{}.{}", self.0, self.1)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_version_before_0_14_is_too_old() {
+        let versions = ["0.9.6", "0.13.1", "0.14.0", "1.0.0"];
+        let versions = versions.map(|it| Version::parse(&format!("restic {it} compiled with go1.18")));
+        assert_eq!(versions.map(Version::is_too_old), [true, true, false, false]);
+    }
 
     #[test]
     fn a_version_gets_only_the_flags_that_it_knows() {

@@ -23,12 +23,6 @@ impl Backups {
         Ok(all)
     }
 
-    /// The newest repository of the claim that exists.
-    pub(crate) async fn open(&self, id: &RepositoryId) -> Result<Repository, RepositoryError> {
-        let newest = self.repositories.generations(id).await.map_err(destination)?.pop();
-        self.open_one(newest.as_ref().map_or(id, |generation| &generation.id)).await
-    }
-
     /// The repository for the claim's next backup. It may not exist yet.
     pub(crate) async fn open_current(&self, id: &RepositoryId) -> Result<Repository, RepositoryError> {
         self.open_one(&self.repositories.current(id).await.map_err(destination)?).await

@@ -12,6 +12,7 @@ mod metrics;
 pub mod pump;
 mod record;
 mod relocation;
+mod repair;
 mod repository;
 mod retention;
 mod runner;
@@ -21,6 +22,7 @@ pub mod source;
 mod target;
 #[cfg(test)]
 mod testing;
+mod upkeep;
 
 use std::sync::Arc;
 

@@ -1,41 +1,48 @@
-//! Looks after the repositories, one at a time: brings the objects up to date, forgets, prunes and checks.
+//! Looks after the repositories, one at a time: brings the objects up to date, forgets, prunes, checks and
+//! concludes repairs.
 //!
 //! Nothing here outlasts a leader but what it writes to objects. What a new one has missed, the next backup makes up.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use crate::activity::JOB_LEASE;
+use crate::activity::Exclusive;
 use crate::catalog::{Correction, Entry, Listing};
-use crate::record::{self, MESSAGE_BYTES_MAX, RECOVERED, Record, SCHEDULED};
+use crate::record::{self, RECOVERED, Record, SCHEDULED};
+use crate::repair::{self, Health, Stage};
 use crate::repository::RepositoryError;
 use crate::schedule::{self, CHECK_PARTS};
-use crate::situation::{DAMAGED, Situation, claim_of};
+use crate::situation::{Situation, claim_of};
+use crate::upkeep::{Leftovers, STALE_AFTER};
 use crate::{Backups, Context, metrics, retention};
 use skiff_base::backoff::Backoff;
-use skiff_base::text::abbreviate;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::identity::Identity;
 use skiff_client::{Change, ObjectEvent};
-use skiff_object::kind::{NAMESPACE, PERSISTENT_VOLUME_CLAIM};
+use skiff_object::kind::NAMESPACE;
 use skiff_object::view::Reference;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp};
 use skiff_restic::Error as ResticError;
 use skiff_volume_api::backups::{BackupPhase, BackupStatus, RepositoryId, VOLUME_BACKUP};
+use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::newest::FOREIGN;
 
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(6 * 3600);
 const PRUNE_PERIOD: Duration = Duration::from_secs(24 * 3600);
-/// After `spec.forget`, whose data somebody wants to be gone.
+/// After `spec.forget`, whose data somebody wants to be gone, and after a backup that has left useless packs.
 const REQUESTED_PRUNE_PERIOD: Duration = Duration::from_secs(600);
-/// A running restic writes a new lock every 5 minutes. After this time it takes one for stale itself.
-const RELOCK_TIME: Duration = Duration::from_secs(1800);
+const KEYS_PERIOD: Duration = Duration::from_secs(600);
+const LOCKED_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Between the backups that are to replace damaged ones.
+const RENEWAL: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(3600));
 const BUSY_PAUSE: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
 
 const SHARED: &str = "another copy of this cluster has made backups to this repository within a week, so retention is \
                       stopped. If that copy still runs, give it another destination";
 const GONE: &str = "its snapshot is not in the repository";
+const BROKEN: &str = "damage in the repository has destroyed a part of it, and a later backup is whole. Its snapshot stays \
+                      in the repository's folder damaged for 14 days";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Work {
@@ -48,8 +55,6 @@ enum Work {
 enum MaintenanceError {
     #[error(transparent)]
     Repository(#[from] RepositoryError),
-    #[error(transparent)]
-    Restic(#[from] ResticError),
     #[error("cannot update a VolumeBackup or PersistentVolume: {0}")]
     Api(#[from] Status),
     #[error("the destination has none of its backups: it was emptied, or --volume-backups names another one")]
@@ -60,8 +65,6 @@ struct Maintenance<'a> {
     ctx: &'a Context,
     backups: &'a Backups,
     start_time: Timestamp,
-    /// From then on, no job of an earlier leader runs unknown to this one.
-    settled: Duration,
 }
 
 /// What this leader knows of a repository. Durations are times of the monotonic clock.
@@ -71,10 +74,20 @@ struct Memory {
     /// The snapshots that it had when this leader first saw it, and those that have had an object of this cluster since.
     known: Option<BTreeSet<String>>,
     wants_retention: bool,
-    has_met_lock: bool,
+    /// A backup was cancelled, and may have left packs.
+    has_cancellation: bool,
+    /// The UID of the last failed backup whose packs were seen to.
+    failure: Option<String>,
     pruned: Option<Duration>,
     prune_due: Option<Duration>,
-    locks_removed: Option<Duration>,
+    /// When what an unfinished backup has stored is given up.
+    leftovers_due: Option<Duration>,
+    /// Since when locks of others have kept the maintenance out.
+    locked: Option<Duration>,
+    keys_checked: Option<Duration>,
+    /// How many backups were requested for the present damage, and when the next one may be.
+    renewals: u32,
+    renewal_due: Duration,
 }
 
 /// When the work has to be repeated, unless something changes before.
@@ -83,7 +96,7 @@ type Turn = Result<Option<Duration>, MaintenanceError>;
 pub async fn run(ctx: &Context) {
     let Some(backups) = &ctx.backups else { return };
     let start_time = Timestamp::from_secs(ctx.cache.now().as_secs());
-    let maintenance = Maintenance { ctx, backups, start_time, settled: ctx.cache.elapsed() + JOB_LEASE };
+    let maintenance = Maintenance { ctx, backups, start_time };
     record::cached(ctx).await;
 
     let mut changes = ctx.cache.subscribe(&[&VOLUME_BACKUP, &NAMESPACE]);
@@ -153,8 +166,11 @@ impl Maintenance<'_> {
         {
             let memory = memories.entry(id.clone()).or_default();
             memory.wants_retention |= record.is_completed() && record.is_scheduled();
-            memory.has_met_lock |=
-                record.has_failed() && record.status.message.contains(&ResticError::Locked.to_string());
+        }
+        if let Some(record) = before.as_ref().filter(|record| record.needs_job() && after.is_none())
+            && let Some(id) = record.repository(&snap)
+        {
+            memories.entry(id.clone()).or_default().has_cancellation = true;
         }
 
         let is_running = after.as_ref().is_some_and(Record::needs_job);
@@ -182,31 +198,46 @@ impl Maintenance<'_> {
             return Ok(None);
         }
         let result = self.maintain(id, memory).await;
-        memory.has_met_lock |= matches!(result, Err(MaintenanceError::Restic(ResticError::Locked)));
+        if result.is_err() {
+            memory.keys_checked = None;
+        }
 
         let now = self.ctx.cache.elapsed();
-        let has_removed_locks = memory.locks_removed.is_some_and(|time| now < time + RELOCK_TIME);
         let situation = Situation::of(&self.ctx.cache.snapshot(), id);
         let error = match &result {
             Err(MaintenanceError::Api(status)) if status.is(Reason::Conflict) || status.is(Reason::NotFound) => {
                 return Ok(Some(BUSY_PAUSE));
             }
-            _ if situation.is_damaged() => return result,
-            // A power cut during a backup leaves a lock. It is an error only if its removal does not help.
-            Err(MaintenanceError::Restic(ResticError::Locked)) if !situation.is_shared && !has_removed_locks => {
-                return Ok(Some(self.settled.saturating_sub(now).max(BUSY_PAUSE)));
+            // A power cut during a backup leaves a lock. It is an error only if it does not go stale.
+            Err(MaintenanceError::Repository(RepositoryError::Restic(ResticError::Locked)))
+                if now < *memory.locked.get_or_insert(now) + STALE_AFTER + LOCKED_PAUSE_MAX =>
+            {
+                let waited = now.saturating_sub(memory.locked.unwrap_or(now));
+                return Ok(Some(waited.clamp(BUSY_PAUSE, LOCKED_PAUSE_MAX)));
             }
-            Err(MaintenanceError::Restic(error @ ResticError::Damaged(_))) => format!("{DAMAGED}{error}"),
+            _ if situation.is_damaged() => {
+                let renewal = self.request_renewal(id, &situation, memory).await?;
+                return result.map(|pause| pause.into_iter().chain(renewal).min());
+            }
+            Err(MaintenanceError::Repository(error)) if error.is_damage() => {
+                repair::report(self.ctx, &situation, Health::Damaged(error)).await?;
+                return result;
+            }
             Err(error) => error.to_string(),
             // A drill expects its original to go on.
             Ok(_) if situation.is_shared && !self.backups.is_read_only() => SHARED.to_owned(),
             Ok(_) => String::new(),
         };
-        self.set_error(&situation, &error).await?;
+        memory.renewals = 0;
+        repair::report(self.ctx, &situation, Health::Other(&error)).await?;
         result
     }
 
     async fn maintain(&self, id: &RepositoryId, memory: &mut Memory) -> Turn {
+        if !self.backups.is_read_only() {
+            self.mend_keys(id, memory).await?;
+            self.find_leftovers(id, memory).await;
+        }
         if !self.update_objects(id, memory).await? || self.backups.is_read_only() {
             return Ok(None);
         }
@@ -217,15 +248,14 @@ impl Maintenance<'_> {
         let may_erase = !situation.is_shared && !situation.is_damaged();
         let has_garbage = memory.wants_retention || !memory.listing.drafts.is_empty();
         let next_check = self.next_check(&situation);
-        let is_check_due = next_check.is_some_and(|time| time <= situation.now);
+        let is_renewed = matches!(self.backups.repairs.stage(id), Stage::Renewed(_));
+        let is_check_due = is_renewed || next_check.is_some_and(|time| time <= situation.now);
 
-        let is_prune_due = memory.prune_due.is_some_and(|due| due <= self.ctx.cache.elapsed());
-        if !requested.is_empty() || is_check_due || memory.has_met_lock || (may_erase && (has_garbage || is_prune_due))
-        {
+        let is_prune_due = memory.next_prune().is_some_and(|due| due <= self.ctx.cache.elapsed());
+        if !requested.is_empty() || is_check_due || (may_erase && (has_garbage || is_prune_due)) {
             let exclusive = self.backups.activity.exclude_jobs(id, self.ctx.cache.elapsed());
             let Some(exclusive) = exclusive.filter(|_| !situation.is_busy) else { return Ok(Some(BUSY_PAUSE)) };
 
-            self.remove_locks(id, &situation, memory).await?;
             self.forget_requested(id, &situation, &requested, memory).await?;
             let mut pruned = Ok(());
             if may_erase {
@@ -234,21 +264,90 @@ impl Maintenance<'_> {
             }
             // Damage fails every prune, and only the check can tell.
             if is_check_due {
-                exclusive.admit_restores();
-                self.check(id, &situation).await?;
+                self.check(id, &situation, &exclusive, memory).await?;
                 return pruned.map(|()| Some(BUSY_PAUSE));
             }
             pruned?;
         }
+        memory.locked = None;
 
         let now = self.ctx.cache.elapsed();
         let pauses = [
             next_check.map(|time| time.since(situation.now)),
-            memory.prune_due.filter(|_| may_erase).map(|due| due.saturating_sub(now)),
-            memory.has_met_lock.then(|| self.settled.saturating_sub(now)),
+            memory.next_prune().filter(|_| may_erase).map(|due| due.saturating_sub(now)),
             requested.iter().any(|record| situation.needed.contains(record.name())).then_some(BUSY_PAUSE * 6),
         ];
         Ok(pauses.into_iter().flatten().min())
+    }
+
+    /// Fails only for damage. A destination that can only be read still has backups to show.
+    async fn mend_keys(&self, id: &RepositoryId, memory: &mut Memory) -> Result<(), RepositoryError> {
+        let now = self.ctx.cache.elapsed();
+        if memory.keys_checked.is_some_and(|time| now < time + KEYS_PERIOD) {
+            return Ok(());
+        }
+        let Some(_reserved) = self.backups.activity.reserve(id) else { return Ok(()) };
+        memory.keys_checked = Some(now);
+
+        let mended = async {
+            for upkeep in self.backups.upkeeps(id).await? {
+                upkeep.mend_keys().await?;
+            }
+            Ok::<(), RepositoryError>(())
+        };
+        mended.await.or_else(|error| {
+            tracing::debug!(repository = %id, %error, "cannot verify the keys of a repository");
+            if error.is_damage() { Err(error) } else { Ok(()) }
+        })
+    }
+
+    /// Plans the prune of what a failed or cancelled backup has stored. If that fails, the next turn tries again.
+    async fn find_leftovers(&self, id: &RepositoryId, memory: &mut Memory) {
+        let situation = Situation::of(&self.ctx.cache.snapshot(), id);
+        let failure = situation.last_failure().map(|record| record.uid().to_owned());
+        if situation.is_busy || !(memory.has_cancellation || (failure.is_some() && failure != memory.failure)) {
+            return;
+        }
+
+        let found = async {
+            for upkeep in self.backups.upkeeps(id).await? {
+                let leftovers = upkeep.leftovers().await?;
+                let has_little_room = upkeep.has_little_room().await?;
+                memory.note_leftovers(leftovers, has_little_room, self.ctx.cache.elapsed());
+            }
+            Ok::<(), RepositoryError>(())
+        };
+        match found.await {
+            Ok(()) => {
+                memory.has_cancellation = false;
+                memory.failure = failure;
+            }
+            Err(error) => tracing::debug!(repository = %id, %error, "cannot tell what a failed backup has left"),
+        }
+    }
+
+    /// Has a claim with a schedule backed up ahead of its time, which mends its repository. Returns when to look again.
+    async fn request_renewal(&self, id: &RepositoryId, situation: &Situation, memory: &mut Memory) -> Turn {
+        let Some((claim, volume)) = situation.claim.as_ref().zip(situation.volume.as_ref()) else { return Ok(None) };
+        let is_scheduled =
+            self.backups.policy(claim).schedule.is_some() && Exclusion::of(claim, Some(volume)).is_none();
+        if !is_scheduled || !matches!(self.backups.repairs.stage(id), Stage::Untouched | Stage::Mended) {
+            return Ok(None);
+        }
+
+        let now = self.ctx.cache.elapsed();
+        let records = Record::all_in(&self.ctx.cache.snapshot(), id.namespace());
+        let is_under_way = records.iter().any(|record| record.spec.claim_name == claim.name() && record.needs_job());
+        if !is_under_way && memory.renewal_due <= now {
+            memory.renewals = memory.renewals.saturating_add(1);
+            memory.renewal_due = now + RENEWAL.delay(memory.renewals);
+
+            let name = schedule::backup_name(claim.name(), situation.now);
+            let mut object = record::new_object(id.namespace(), &name, claim.name());
+            object["metadata"]["labels"][SCHEDULED] = "true".into();
+            record::create(self.ctx, object).await?;
+        }
+        Ok(Some(memory.renewal_due.saturating_sub(now).max(RENEWAL.delay(1))))
     }
 
     /// Makes the objects show the repository's backups. `false` if there is nothing to maintain.
@@ -265,7 +364,7 @@ impl Maintenance<'_> {
                 return Err(MaintenanceError::Empty);
             }
             // restic fails unless the repository is there, and so really has no snapshots.
-            if !shown.is_empty() || memory.prune_due.is_some() || memory.has_met_lock {
+            if !shown.is_empty() || memory.next_prune().is_some() {
                 memory.listing = self.backups.list(id).await?;
                 return Ok(true);
             }
@@ -300,16 +399,18 @@ impl Maintenance<'_> {
                     };
                     self.complete(id, &object, entry).await?;
                 }
-                Correction::MarkGone(record) => {
-                    let status =
-                        BackupStatus { phase: BackupPhase::Failed, message: GONE.into(), ..record.status.clone() };
-                    record::write_status(self.ctx, &record.object, &status).await?;
-                    let regarding = Reference::to(&VOLUME_BACKUP, &record.object);
-                    self.ctx.recorder.record(ObjectEvent::warning(regarding, "BackupLost", GONE));
-                }
+                Correction::MarkGone(record) => self.mark_lost(record, GONE).await?,
             }
         }
         Ok(true)
+    }
+
+    async fn mark_lost(&self, record: &Record, why: &str) -> Result<(), Status> {
+        let status = BackupStatus { phase: BackupPhase::Failed, message: why.into(), ..record.status.clone() };
+        record::write_status(self.ctx, &record.object, &status).await?;
+        let regarding = Reference::to(&VOLUME_BACKUP, &record.object);
+        self.ctx.recorder.record(ObjectEvent::warning(regarding, "BackupLost", why));
+        Ok(())
     }
 
     /// Whether somebody else has added the backup while this leader ran. A server on a cloned disk has the incarnation
@@ -348,25 +449,6 @@ impl Maintenance<'_> {
             Err(status) if status.is(Reason::AlreadyExists) => Err(Status::new(Reason::Conflict, status.message)),
             created => created,
         }
-    }
-
-    /// restic takes a lock for stale only after 30 minutes. The caller has excluded the jobs of this leader.
-    async fn remove_locks(
-        &self,
-        id: &RepositoryId,
-        situation: &Situation,
-        memory: &mut Memory,
-    ) -> Result<(), MaintenanceError> {
-        let now = self.ctx.cache.elapsed();
-        if !memory.has_met_lock || now < self.settled {
-            return Ok(());
-        }
-        if !situation.is_shared {
-            memory.locks_removed = Some(now);
-            self.backups.remove_locks(id).await?;
-        }
-        memory.has_met_lock = false;
-        Ok(())
     }
 
     async fn forget_requested(
@@ -442,17 +524,18 @@ impl Maintenance<'_> {
     }
 
     async fn prune(&self, id: &RepositoryId, memory: &mut Memory) -> Result<(), MaintenanceError> {
-        // A removed lock may have been that of another cluster's first backup, whose data no snapshot has yet.
-        let earliest = memory.locks_removed.map_or(Duration::ZERO, |time| time + RELOCK_TIME);
-        memory.prune_due = memory.prune_due.map(|due| due.max(earliest));
-
-        if memory.prune_due.is_some_and(|due| due <= self.ctx.cache.elapsed()) {
-            for repository in self.backups.open_all(id).await? {
-                repository.prune().await?;
-            }
-            memory.pruned = Some(self.ctx.cache.elapsed());
-            memory.prune_due = None;
+        let now = self.ctx.cache.elapsed();
+        if memory.next_prune().is_none_or(|due| due > now) {
+            return Ok(());
         }
+        for upkeep in self.backups.upkeeps(id).await? {
+            upkeep.remove_stale_locks(now).await?;
+            upkeep.prune(self.ctx.cache.now()).await?;
+        }
+
+        memory.pruned = Some(self.ctx.cache.elapsed());
+        memory.prune_due = None;
+        memory.leftovers_due = None;
         Ok(())
     }
 
@@ -463,38 +546,67 @@ impl Maintenance<'_> {
         schedule::next_check(schedule, situation.state.last_check_time.unwrap_or(first), situation.now)
     }
 
-    async fn check(&self, id: &RepositoryId, situation: &Situation) -> Result<(), MaintenanceError> {
-        let Some(volume) = &situation.volume else { return Ok(()) };
-        let Some(schedule) = &self.backups.config.check_schedule else { return Ok(()) };
-
-        // A sound part says nothing about the one that was damaged.
-        let parts = if situation.is_damaged() { 1 } else { CHECK_PARTS };
-        let part = schedule::check_part(schedule, situation.now).min(parts);
-        let repository = self.backups.open(id).await?;
-        let error = match repository.check(part, parts).await {
-            Ok(()) => String::new(),
-            Err(error @ (ResticError::Damaged(_) | ResticError::WrongPassword)) => format!("{DAMAGED}{error}"),
-            Err(error) => return Err(error.into()),
-        };
-        if !error.is_empty() {
-            metrics::FAILURES.with(&["check"]).add(1);
+    /// The scheduled check, or the one that concludes a repair.
+    async fn check(
+        &self,
+        id: &RepositoryId,
+        situation: &Situation,
+        exclusive: &Exclusive<'_>,
+        memory: &mut Memory,
+    ) -> Result<(), MaintenanceError> {
+        let repairs = &self.backups.repairs;
+        match self.find_damage(id, situation, exclusive, memory).await {
+            Ok(()) => {
+                repair::report(self.ctx, situation, Health::Sound).await?;
+                repairs.set_stage(id, Stage::Untouched);
+            }
+            Err(MaintenanceError::Repository(error)) if error.is_damage() => {
+                metrics::FAILURES.with(&["check"]).add(1);
+                repair::report(self.ctx, situation, Health::Damaged(&error)).await?;
+                match repairs.stage(id) {
+                    Stage::Renewed(_) => repairs.set_stage(id, Stage::Failed),
+                    Stage::Failed => repairs.set_stage(id, Stage::Untouched),
+                    Stage::Untouched | Stage::Mended => (),
+                }
+            }
+            Err(error) => return Err(error),
         }
-        self.set_error(situation, &error).await?;
 
+        let Some(volume) = &situation.volume else { return Ok(()) };
         let now = self.ctx.cache.now();
         Ok(record::update_state(self.ctx, volume, |state| state.last_check_time = Some(now)).await?)
     }
 
-    async fn set_error(&self, situation: &Situation, error: &str) -> Result<(), Status> {
-        let Some((claim, volume)) = situation.claim.as_ref().zip(situation.volume.as_ref()) else { return Ok(()) };
-        let error = abbreviate(error, MESSAGE_BYTES_MAX).into_owned();
-
-        if !error.is_empty() && error != situation.state.repository_error {
-            let reason = if error.starts_with(DAMAGED) { "BackupRepositoryDamaged" } else { "BackupRepositoryError" };
-            let regarding = Reference::to(&PERSISTENT_VOLUME_CLAIM, claim.object());
-            self.ctx.recorder.record(ObjectEvent::warning(regarding, reason, error.as_str()));
+    async fn find_damage(
+        &self,
+        id: &RepositoryId,
+        situation: &Situation,
+        exclusive: &Exclusive<'_>,
+        memory: &mut Memory,
+    ) -> Result<(), MaintenanceError> {
+        let upkeeps = self.backups.upkeeps(id).await?;
+        for upkeep in &upkeeps {
+            upkeep.mend_keys().await?;
+            upkeep.remove_stale_locks(self.ctx.cache.elapsed()).await?;
         }
-        record::update_state(self.ctx, volume, |state| state.repository_error.clone_from(&error)).await
+
+        if let Stage::Renewed(new_id) = self.backups.repairs.stage(id) {
+            let broken = repair::sort_out(self.backups, id, &new_id).await?;
+            memory.listing.remove(&broken);
+            for record in situation.records.iter().filter(|record| broken.contains(&record.status.snapshot_id)) {
+                self.mark_lost(record, BROKEN).await?;
+            }
+        }
+        exclusive.admit_restores();
+
+        // A sound part says nothing about the one that was damaged.
+        let schedule = self.backups.config.check_schedule.as_ref().filter(|_| !situation.is_damaged());
+        let part = schedule.map_or(1, |schedule| schedule::check_part(schedule, situation.now));
+        let parts = if schedule.is_some() { CHECK_PARTS } else { 1 };
+        for upkeep in &upkeeps {
+            upkeep.check(part, parts).await?;
+        }
+        Ok(())
     }
 }
 
@@ -505,6 +617,22 @@ impl Memory {
         let own = records.iter().filter(|record| !record.is_foreign());
         known.extend(own.map(|record| record.status.snapshot_id.clone()));
         known.retain(|id| ids.contains(id));
+    }
+
+    fn next_prune(&self) -> Option<Duration> {
+        self.prune_due.into_iter().chain(self.leftovers_due).min()
+    }
+
+    fn note_leftovers(&mut self, leftovers: Leftovers, has_little_room: bool, now: Duration) {
+        match leftovers {
+            Leftovers::None => (),
+            // Each attempt postpones it, so that a first backup can take days on a slow link.
+            Leftovers::Reusable => self.leftovers_due = Some(now + PRUNE_PERIOD),
+            Leftovers::Useless => self.owe_prune(now, REQUESTED_PRUNE_PERIOD),
+        }
+        if has_little_room {
+            self.prune_due = self.prune_due.map(|_| now);
+        }
     }
 
     fn owe_prune(&mut self, now: Duration, period: Duration) {

@@ -8,7 +8,9 @@ use tokio::sync::Mutex;
 
 use crate::activity::Activity;
 use crate::catalog::Listing;
+use crate::repair::Repairs;
 use crate::schedule::Policy;
+use crate::upkeep::{Sightings, Upkeep};
 use skiff_backup::repositories::{Repositories, Rights, VolumeBackupConfig};
 use skiff_base::error::ErrorChain;
 use skiff_client::volumes::Claim;
@@ -20,6 +22,8 @@ use skiff_volume_api::jobs::Access;
 pub struct Backups {
     pub(crate) config: VolumeBackupConfig,
     pub(crate) activity: Activity,
+    pub(crate) repairs: Repairs,
+    sightings: Sightings,
     pub(crate) repositories: Arc<Repositories>,
     cache_dir: PathBuf,
     /// One restic at a time creates or lists a repository. Only that of the maintenance runs beside it.
@@ -34,10 +38,30 @@ pub enum RepositoryError {
     Restic(#[from] skiff_restic::Error),
 }
 
+impl RepositoryError {
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Restic(skiff_restic::Error::Damaged(_)))
+    }
+}
+
+impl From<skiff_backup::repositories::Error> for RepositoryError {
+    fn from(error: skiff_backup::repositories::Error) -> Self {
+        destination(error)
+    }
+}
+
 impl Backups {
     /// `cache_dir` is for the leader's restic.
     pub fn new(repositories: Arc<Repositories>, config: VolumeBackupConfig, cache_dir: PathBuf) -> Self {
-        Self { config, activity: Activity::default(), repositories, cache_dir, short_commands: Mutex::new(()) }
+        Self {
+            config,
+            activity: Activity::default(),
+            repairs: Repairs::default(),
+            sightings: Sightings::default(),
+            repositories,
+            cache_dir,
+            short_commands: Mutex::new(()),
+        }
     }
 
     pub(crate) fn policy(&self, claim: &Claim) -> Policy {
@@ -104,8 +128,11 @@ impl Backups {
         self.repositories.forget(id, snapshot_ids).await.map_err(destination)
     }
 
-    pub(crate) async fn remove_locks(&self, id: &RepositoryId) -> Result<(), RepositoryError> {
-        self.repositories.remove_locks(id).await.map_err(destination)
+    /// One for each restic repository that has backups of the claim.
+    pub(crate) async fn upkeeps(&self, id: &RepositoryId) -> Result<Vec<Upkeep<'_>>, RepositoryError> {
+        let repositories = self.open_all(id).await?;
+        let upkeep = |repository| Upkeep { repository, repositories: &self.repositories, sightings: &self.sightings };
+        Ok(repositories.into_iter().map(upkeep).collect())
     }
 }
 

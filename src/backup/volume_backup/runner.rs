@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::record::{self, FAILURES, MESSAGE_BYTES_MAX, Record, SCHEDULED};
+use crate::repair::{self, Preparation, Readiness, Stage};
 use crate::repository::RepositoryError;
 use crate::schedule::{self, History, Policy};
 use crate::source::{self, FindError};
@@ -318,7 +319,7 @@ impl Runner<'_> {
             Err(error) => return self.fail(record, &error.to_string()).await,
         };
         if !backups.activity.admit(&id, repository, Rights::Append, self.ctx.cache.elapsed()) {
-            return self.note(record, "waiting for the maintenance of the repository", JOB_POLL).await;
+            return self.note(record, repair::MAINTAINED, JOB_POLL).await;
         }
         if let Some(job) = self.memory().jobs.get_mut(claim.key()) {
             job.id.clone_from(&id);
@@ -326,6 +327,8 @@ impl Runner<'_> {
 
         let own: Vec<&Record> = records.iter().filter(|record| is_of(record, claim, repository)).collect();
         let parent = newest_completed(&own, self.ctx.cache.now()).map(|parent| parent.status.snapshot_id.clone());
+        // The last backup may lack data that this one has to store again.
+        let parent = parent.filter(|_| backups.repairs.stage(repository) != Stage::Mended);
         // A leader of an earlier version has recorded none.
         let provenance = record.provenance.clone().unwrap_or_else(|| {
             Provenance::next(identity.incarnation(), own.iter().map(|it| it.rank(start_time)), start_time)
@@ -352,6 +355,13 @@ impl Runner<'_> {
     }
 
     async fn begin(&self, subject: &Subject<'_>, record: &Record, records: &[Record]) -> Turn {
+        let Subject { backups, repository: id, place, .. } = subject;
+        match (Preparation { ctx: self.ctx, backups, id, place, message: &record.status.message }).run().await {
+            Readiness::Ready => (),
+            Readiness::Wait(why) => return self.wait(record, why, SLOT_POLL).await,
+            Readiness::Refused(why) => return self.fail(record, &why).await,
+        }
+
         let now = self.ctx.cache.now();
         let earlier = match prepare(subject, records, now).await {
             Ok(earlier) => earlier,
@@ -390,6 +400,7 @@ impl Runner<'_> {
     }
 
     async fn complete(&self, subject: &Subject<'_>, record: &Record, result: BackupResult) -> Turn {
+        repair::note_backup(subject.backups, &subject.repository, &result.snapshot_id).await;
         let now = Timestamp::from_secs(self.ctx.cache.now().as_secs());
         let status = BackupStatus {
             phase: BackupPhase::Completed,

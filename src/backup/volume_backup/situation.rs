@@ -59,6 +59,12 @@ impl Situation {
         self.state.repository_error.starts_with(DAMAGED)
     }
 
+    /// The last backup that has ended, if its job has failed.
+    pub fn last_failure(&self) -> Option<&Record> {
+        let ended = self.records.iter().filter(|record| record.is_completed() || record.has_failed());
+        ended.max_by_key(|record| record.end_time()).filter(|record| record.has_failed())
+    }
+
     /// The backups that retention may count and forget: those that this incarnation has provably made.
     pub fn candidates(&self, listing: &Listing) -> Vec<Candidate> {
         let Some(identity) = &self.identity else { return Vec::new() };

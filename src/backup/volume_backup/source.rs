@@ -201,10 +201,8 @@ pub(crate) async fn send(ctx: &Context, node: &str, id: &str, request: &JobReque
         Err(status) => return Err(status),
     };
 
-    if let Some(backups) = &ctx.backups
-        && !matches!(state, JobState::Waiting | JobState::Running(_))
-    {
-        backups.activity.release(id);
+    if let Some(backups) = &ctx.backups {
+        backups.activity.observe(id, &state, ctx.cache.elapsed());
     }
     Ok(state)
 }

@@ -40,7 +40,7 @@ const NO_SERVICE: &str = "no server is installed as a service. Install one, or r
                           --step snapshot, start `skiff server` with the same destination, and run `skiff restore --step volumes`";
 
 pub async fn run(flags: SiteFlags) -> Result<()> {
-    ensure!(skiff_restic::find().is_some(), "{}", skiff_restic::MISSING_HINT);
+    skiff_restic::installed()?;
 
     match flags.step {
         None => with_service(&flags).await,

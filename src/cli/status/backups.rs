@@ -83,7 +83,7 @@ fn of_state(claim: &str, state: &BackupState, now: Timestamp) -> Vec<Problem> {
     if !state.repository_error.is_empty() {
         let message =
             format!("the backup repository of claim {claim} has an error: {}", shortened(&state.repository_error));
-        let remedy = format!("Check the destination; `skiff volume restic-env {claim}` opens it for `restic check`.");
+        let remedy = format!("Check the destination. The next backup repairs damage: `skiff volume backup {claim}`.");
         found.push(Problem::error("BackupRepositoryError", message, remedy));
     }
     found

@@ -6,6 +6,7 @@
 mod acme;
 mod ask;
 mod backups;
+mod bucket;
 mod bundle;
 mod credentials;
 mod explain;

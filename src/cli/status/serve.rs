@@ -11,6 +11,7 @@ use axum::routing::get;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
+use super::bucket::Bucket;
 use super::process::Process;
 use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
 use super::volumes::{self, Backups, Objects};
@@ -47,6 +48,7 @@ pub struct StatusServer {
     process: Process,
     schedule: Option<SnapshotSchedule>,
     backups: Backups,
+    bucket: Option<Bucket>,
     has_node: bool,
     issues_certificates: bool,
     is_safe_mode: bool,
@@ -96,6 +98,7 @@ impl StatusServer {
             process: Process::of_server(config),
             schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
             backups: if config.volume_backups.is_some() { Backups::On } else { Backups::Off },
+            bucket: Bucket::of(config),
             has_node: config.run_node,
             virtual_ips: config.load_balancer.control_plane_vip.clone(),
             issues_certificates: config.certificates.is_some(),
@@ -154,11 +157,13 @@ impl StatusServer {
 
         // The objects of a tenant must not cost the administrator the rest of the report.
         let view = workloads::View::of(api, user, workloads::Query::default()).await?;
-        let (of_pods, of_volumes, of_workloads) = tokio::join!(
+        let (of_bucket, of_pods, of_volumes, of_workloads) = tokio::join!(
+            async { self.bucket.as_ref()?.problem().await },
             timeout_at(deadline, self.problems_of_pods()),
             timeout_at(deadline, self.problems_of_volumes()),
             timeout_at(deadline, view.diagnose(api, self.ingress.clone(), None)),
         );
+        report.add(of_bucket);
         report.add(of_pods.unwrap_or_else(|_| vec![not_examined("pods")]));
         report.add(of_volumes.unwrap_or_else(|_| vec![not_examined("volumes and their backups")]));
 
@@ -193,8 +198,10 @@ impl StatusServer {
         let now = self.cluster().api.now();
         Scope::blocking(move || {
             let mut found = volumes::problems(&objects, backups, now);
-            if backups == Backups::On && skiff_restic::find().is_none() {
-                found.push(Problem::error("ResticMissing", skiff_restic::MISSING_HINT, ""));
+            if backups == Backups::On
+                && let Err(error) = skiff_restic::installed()
+            {
+                found.push(Problem::error("ResticMissing", error.to_string(), ""));
             }
             found
         })

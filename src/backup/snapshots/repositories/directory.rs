@@ -28,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// For files that are being written. No cluster has this name.
 const PARTIAL: &str = "volumes/_partial";
 const PARTIAL_AGE_MAX_SECS: i64 = 24 * 3600;
+/// A prune writes the whole index anew before it deletes anything. This is the index of about 20 million chunks.
+const INDEX_RESERVE_BYTES_MAX: u64 = 1 << 30;
 
 /// Names are relative to `root`.
 #[derive(Clone)]
@@ -123,13 +125,24 @@ impl Directory {
         .await
     }
 
+    pub async fn rename(&self, name: &str, new_name: &str) -> Result<(), Error> {
+        let target = self.root.join(new_name);
+        self.at(name, move |root, path| {
+            create_parents(root, &target)?;
+            absent_as_none(fs::rename(path, &target))?;
+            sync_parent(&target)
+        })
+        .await
+    }
+
     pub async fn list(&self, folder: &str, depth: Depth) -> Result<Listing, Error> {
         self.at(folder, move |_, folder| {
             let mut listing = list(folder)?;
             // restic's layout has one level of folders.
             if depth == Depth::Descendants {
                 for child in std::mem::take(&mut listing.folders) {
-                    let files = list(&folder.join(&child))?.files;
+                    let Listing { files, stamps, .. } = list(&folder.join(&child))?;
+                    listing.stamps.extend(stamps);
                     listing.files.extend(files.into_iter().map(|(name, bytes)| (format!("{child}/{name}"), bytes)));
                 }
             }
@@ -144,10 +157,25 @@ impl Directory {
             return Ok(());
         }
         let needed = bytes + SPARE_BYTES;
-        match self.at("", |root, _| Ok(free_bytes(root))).await? {
+        match self.free_bytes().await? {
             Some(free) if free < needed => Err(Error::NoSpace { path: self.root.clone(), free, needed }),
             _ => Ok(()),
         }
+    }
+
+    /// As [`Self::check_space`]. Packs also leave a hundredth of the disk for an index, which grows with them.
+    pub async fn check_space_for_pack(&self, bytes: u64) -> Result<(), Error> {
+        if bytes <= SMALL_BYTES_MAX {
+            return Ok(());
+        }
+        let disk = self.at("", |root, _| Ok(rustix::fs::statvfs(root).ok())).await?;
+        let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+        self.check_space(bytes + (disk_bytes / 100).min(INDEX_RESERVE_BYTES_MAX)).await
+    }
+
+    /// `None` if the file system does not tell.
+    pub async fn free_bytes(&self) -> Result<Option<u64>, Error> {
+        self.at("", |root, _| Ok(free_bytes(root))).await
     }
 
     /// Runs `work` with the root and the path of `name`.
@@ -255,7 +283,11 @@ fn list(folder: &Path) -> io::Result<Listing> {
         let name = entry.file_name().to_string_lossy().into_owned();
         match absent_as_none(fs::metadata(entry.path()))? {
             Some(data) if data.is_dir() => listing.folders.push(name),
-            Some(data) => listing.files.push((name, data.len())),
+            Some(data) => {
+                listing.files.push((name, data.len()));
+                // In milliseconds, since a network file system may show a finer time only while it caches the file.
+                listing.stamps.push(data.mtime().wrapping_mul(1000).wrapping_add(data.mtime_nsec() / 1_000_000) as u64);
+            }
             None => (),
         }
     }

@@ -6,6 +6,7 @@
 mod config;
 mod directory;
 mod error;
+pub mod files;
 mod generations;
 mod keys;
 mod later_keys;

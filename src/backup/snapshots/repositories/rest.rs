@@ -32,9 +32,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 const LIST_TYPE: &str = "application/vnd.x.restic.rest.v2";
 
 pub(super) const SNAPSHOTS: &str = "snapshots";
-const DATA: &str = "data";
-const INDEX: &str = "index";
-const KEYS: &str = "keys";
+pub(super) const DATA: &str = "data";
+pub(super) const INDEX: &str = "index";
+pub(super) const KEYS: &str = "keys";
 pub(super) const LOCKS: &str = "locks";
 
 pub(super) struct Session<'a> {
@@ -225,7 +225,10 @@ impl Session<'_> {
 
         // The last free space is for the leader's prune.
         if let Some(directory) = self.storage.directory().filter(|_| self.rights != Rights::All) {
-            directory.check_space(content.len() as u64).await?;
+            match target {
+                Target::File { folder: DATA, .. } => directory.check_space_for_pack(content.len() as u64).await?,
+                _ => directory.check_space(content.len() as u64).await?,
+            }
         }
         self.storage.put(&file, content.into(), sha256).await
     }

@@ -207,7 +207,7 @@ impl Storage {
 
     pub(super) async fn list(&self, folder: &str, depth: Depth) -> Result<Listing, Error> {
         if let Some(locks) = self.locks_at(folder) {
-            return Ok(Listing { files: locks.list(folder), folders: Vec::new() });
+            return Ok(Listing { files: locks.list(folder), ..Listing::default() });
         }
         match &self.place {
             Place::S3(s3) => Ok(s3.list_objects(folder, depth).await?),

@@ -22,7 +22,7 @@ use skiff_transport::{Connector, http1};
 const TRIES_MAX: u32 = 5;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of one request. A part has a few megabytes.
+/// Timeout of one try of a request without a body.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Transport {

@@ -3,10 +3,13 @@
 //! It implements only the part of the protocol that backups need, on the HTTP client that skiff contains anyway (see
 //! `docs/design/backup.md`). Snapshots are read back and compared. The secret key never appears in logs and errors.
 
+mod endpoint;
 mod http;
 mod objects;
 mod sign;
+mod unfinished;
 mod upload;
+mod versions;
 mod xml;
 
 use std::fmt;
@@ -21,12 +24,14 @@ use ::http::{HeaderValue, Method, Request, StatusCode, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 
-use self::http::{REQUEST_TIMEOUT, S3Response, SignedRequest, Transport};
+use self::endpoint::Endpoint;
+use self::http::{Pulse, REQUEST_TIMEOUT, S3Response, SignedRequest, Transport};
 use self::sign::{Credentials, Payload};
 use skiff_base::clock::ClockRef;
 use skiff_object::Timestamp;
 
 pub(crate) use self::objects::{Depth, Listing};
+pub use self::versions::{DeletedVersions, deleted_versions};
 
 /// Maximum size of a response other than a snapshot.
 const TEXT_BYTES_MAX: usize = 4 << 20;
@@ -80,7 +85,7 @@ pub struct S3Config {
     pub skip_verify: bool,
     /// Plain HTTP.
     pub insecure: bool,
-    /// Timeout of an upload or download.
+    /// How long an upload or download may make no progress.
     pub timeout: Duration,
 }
 
@@ -145,6 +150,7 @@ pub struct S3 {
     host: String,
     /// Start of all paths: the bucket, unless the host contains it.
     root: String,
+    region: String,
     credentials: Credentials,
     transport: Transport,
 }
@@ -170,9 +176,10 @@ impl S3 {
         if bucket.is_empty() || bucket.len() > 255 || !bucket.bytes().all(is_name_byte) {
             return Err(S3Error::Bucket { bucket: bucket.clone() });
         }
-        let (host, root) = match config.lookup.is_by_host(&config.endpoint, bucket) {
-            true => (format!("{bucket}.{}", config.endpoint), "/".to_owned()),
-            false => (config.endpoint.clone(), format!("/{bucket}/")),
+        let Endpoint { address, region } = Endpoint::of(&config.endpoint, &config.region);
+        let (host, root) = match config.lookup.is_by_host(&address, bucket) {
+            true => (format!("{bucket}.{address}"), "/".to_owned()),
+            false => (address, format!("/{bucket}/")),
         };
         let address = host.parse::<Authority>().ok().filter(|it| !it.host().is_empty() && !it.as_str().contains('@'));
         let address = address.ok_or_else(|| S3Error::Address { endpoint: config.endpoint.clone() })?;
@@ -182,23 +189,20 @@ impl S3 {
             session_token: config.session_token.clone(),
         };
         let transport = Transport::new(&config, &address)?;
-        Ok(Self { config, clock, host, root, credentials, transport })
+        Ok(Self { config, clock, host, root, region, credentials, transport })
     }
 
     /// Uploads a file and verifies it. Returns its URL.
     pub async fn put(&self, path: &Path, name: &str) -> Result<String, S3Error> {
         let key = self.key(name);
-        self.with_timeout(async {
-            let sum = self.upload(path, &key).await?;
-            self.compare(&key, &sum).await
-        })
-        .await?;
+        let sum = self.upload(path, &key).await?;
+        self.compare(&key, &sum).await?;
         Ok(self.url(&key))
     }
 
     /// Downloads `name` to `path`.
     pub async fn get(&self, name: &str, path: &Path) -> Result<(), S3Error> {
-        self.with_timeout(self.download(&self.key(name), path)).await
+        self.download(&self.key(name), path).await
     }
 
     /// Downloads at most the first `bytes` of `name` to `path`.
@@ -228,7 +232,7 @@ impl S3 {
 
     pub async fn delete(&self, name: &str) -> Result<(), S3Error> {
         let key = self.key(name);
-        self.with_timeout(self.execute("delete the snapshot", S3Request::new(Method::DELETE, &key))).await.map(drop)
+        self.execute("delete the snapshot", S3Request::new(Method::DELETE, &key)).await.map(drop)
     }
 
     /// All snapshots in the bucket, newest first.
@@ -241,7 +245,7 @@ impl S3 {
             let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
             query.extend(next.as_deref().map(|token| ("continuation-token", token)));
             let listing = self.execute(OPERATION, S3Request { query: &query, ..S3Request::new(Method::GET, "") });
-            let text = self.with_timeout(listing).await?.text();
+            let text = listing.await?.text();
             let Some(page) = xml::all(&text, "ListBucketResult").first().copied() else {
                 return Err(S3Error::UnexpectedResponse { operation: OPERATION });
             };
@@ -267,20 +271,36 @@ impl S3 {
     }
 
     async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, S3Error>>) -> Result<T, S3Error> {
-        let late = |_| {
-            let seconds = self.config.timeout.as_secs();
-            Err(S3Error::Timeout { endpoint: self.config.endpoint.clone(), seconds })
-        };
-        tokio::time::timeout(self.config.timeout, work).await.unwrap_or_else(late)
+        tokio::time::timeout(self.config.timeout, work).await.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
-    /// Sends a request. Any status but success is an error.
+    fn timed_out(&self) -> S3Error {
+        S3Error::Timeout { endpoint: self.config.endpoint.clone(), seconds: self.config.timeout.as_secs() }
+    }
+
+    /// Sends a request without a body. Any status but success is an error.
     async fn execute(&self, operation: &'static str, request: S3Request<'_>) -> Result<S3Response, S3Error> {
-        let response = self.transport.send(|| self.sign(&request), REQUEST_TIMEOUT, TEXT_BYTES_MAX).await?;
-        if response.status.is_success() {
-            return Ok(response);
+        let sent = self.transport.send(|| self.sign(&request), REQUEST_TIMEOUT, TEXT_BYTES_MAX);
+        successful(operation, self.with_timeout(sent).await?)
+    }
+
+    /// As [`Self::execute`], with a body. The timeout counts from the last progress, so a slow link is no failure.
+    async fn transfer(
+        &self,
+        operation: &'static str,
+        request: S3Request<'_>,
+        payload: Payload,
+    ) -> Result<S3Response, S3Error> {
+        let pulse = Pulse::default();
+        let sign = || {
+            let mut signed = self.sign_payload(&request, &payload)?;
+            signed.extensions_mut().insert(pulse.clone());
+            Ok(signed)
+        };
+        tokio::select! {
+            response = self.transport.send(sign, Duration::MAX, TEXT_BYTES_MAX) => successful(operation, response?),
+            () = pulse.stalled(self.config.timeout) => Err(self.timed_out()),
         }
-        Err(refusal(operation, response.status, &response.text()))
     }
 
     fn sign(&self, request: &S3Request<'_>) -> Result<SignedRequest, S3Error> {
@@ -301,11 +321,15 @@ impl S3 {
             .uri(target)
             .header(header::HOST, host)
             .header(header::CONTENT_LENGTH, request.body.len());
-        for (name, value) in sign::headers(&signed, &self.config.region, &self.credentials, now) {
+        for (name, value) in sign::headers(&signed, &self.region, &self.credentials, now) {
             builder = builder.header(name, value);
         }
         builder.body(Full::new(request.body.clone())).map_err(|error| self.transport.unreachable(error))
     }
+}
+
+fn successful(operation: &'static str, response: S3Response) -> Result<S3Response, S3Error> {
+    if response.status.is_success() { Ok(response) } else { Err(refusal(operation, response.status, &response.text())) }
 }
 
 fn is_name_byte(byte: u8) -> bool {

@@ -7,7 +7,6 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
-use super::http::Pulse;
 use super::sign::Payload;
 use super::{PAGES_MAX, S3, S3Error, S3Request, TEXT_BYTES_MAX, refusal, tag, xml};
 use skiff_base::service::Scope;
@@ -16,6 +15,8 @@ use skiff_base::service::Scope;
 #[derive(Default)]
 pub(crate) struct Listing {
     pub files: Vec<(String, u64)>,
+    /// For each of the files, a number that changes when the file is written. It is stored, so its formula must stay.
+    pub stamps: Vec<u64>,
     pub folders: Vec<String>,
 }
 
@@ -38,31 +39,13 @@ impl S3 {
     }
 
     /// `sha256` is that of `body`, in hexadecimal.
-    ///
-    /// The timeout counts from the last progress: the uploads of all nodes may share one slow link.
     pub(crate) async fn put_object(&self, name: &str, body: Bytes, sha256: String) -> Result<(), S3Error> {
         let hashed = body.clone();
         let payload = Scope::blocking(move || Payload::with_sha256(&hashed, sha256)).await;
 
         let key = self.key(name);
         let request = S3Request { body, ..S3Request::new(Method::PUT, &key) };
-        let pulse = Pulse::default();
-        let sign = || {
-            let mut signed = self.sign_payload(&request, &payload)?;
-            signed.extensions_mut().insert(pulse.clone());
-            Ok(signed)
-        };
-        let response = tokio::select! {
-            response = self.transport.send(sign, Duration::MAX, TEXT_BYTES_MAX) => response?,
-            () = pulse.stalled(self.config.timeout) => {
-                let seconds = self.config.timeout.as_secs();
-                return Err(S3Error::Timeout { endpoint: self.config.endpoint.clone(), seconds });
-            }
-        };
-        if response.status.is_success() {
-            return Ok(());
-        }
-        Err(refusal("store a file", response.status, &response.text()))
+        self.transfer("store a file", request, payload).await.map(drop)
     }
 
     /// `None` if there is no such object. The status is a success, or says that the range is beyond the end.
@@ -97,7 +80,7 @@ impl S3 {
 
     pub(crate) async fn delete_object(&self, name: &str) -> Result<(), S3Error> {
         let key = self.key(name);
-        match self.with_timeout(self.execute("delete a file", S3Request::new(Method::DELETE, &key))).await {
+        match self.execute("delete a file", S3Request::new(Method::DELETE, &key)).await {
             Err(S3Error::Refused { code, .. }) if code == "NoSuchKey" => Ok(()),
             deleted => deleted.map(drop),
         }
@@ -116,7 +99,7 @@ impl S3 {
             query.extend((depth == Depth::Children).then_some(("delimiter", "/")));
             query.extend(next.as_deref().map(|token| ("continuation-token", token)));
             let request = S3Request { query: &query, ..S3Request::new(Method::GET, "") };
-            let text = self.with_timeout(self.execute(OPERATION, request)).await?.text();
+            let text = self.execute(OPERATION, request).await?.text();
 
             let page = xml::all(&text, "ListBucketResult").first().copied().ok_or_else(unexpected)?;
             listing.add(page, &prefix).ok_or_else(unexpected)?;
@@ -137,6 +120,9 @@ impl Listing {
             // Some tools mark a folder with an empty object.
             if !name.is_empty() && !name.ends_with('/') {
                 self.files.push((name, xml::first(entry, "Size")?.parse().ok()?));
+                let version = xml::first(entry, "ETag").or_else(|| xml::first(entry, "LastModified"));
+                let bytes = version.iter().flat_map(|version| version.bytes());
+                self.stamps.push(bytes.fold(0, |sum: u64, byte| sum.wrapping_mul(257).wrapping_add(byte.into())));
             }
         }
         for entry in xml::all(page, "CommonPrefixes") {

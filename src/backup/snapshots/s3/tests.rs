@@ -179,6 +179,9 @@ fn bucket_addressing_is_detected_or_configured() {
     assert_eq!(address("s3.amazonaws.com", "b", Lookup::Path), "s3.amazonaws.com/b/");
     assert_eq!(address("minio:9000", "b", Lookup::Auto), "minio:9000/b/");
     assert_eq!(address("cos.example", "b", Lookup::Dns), "b.cos.example/");
+
+    let regional = S3Config { endpoint: "s3.amazonaws.com".into(), region: "eu-south-1".into(), ..config.clone() };
+    assert_eq!(S3::new(regional, clock()).unwrap().host, "b.s3.eu-south-1.amazonaws.com");
 }
 
 /// A file with two parts.
@@ -211,6 +214,25 @@ async fn completing_an_upload_survives_errors_with_status_200() {
     let s3 = S3::new(config, clock()).unwrap();
     s3.put(&path, "a.snapshot").await.unwrap();
     assert_eq!(completions.load(Ordering::SeqCst), 3);
+}
+
+#[tokio::test]
+async fn an_upload_that_was_cut_off_is_aborted_by_the_next_one() {
+    let (dir, path) = file();
+    let deletions = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let seen = deletions.clone();
+    let (config, _) = server_of(move |head, _| {
+        seen.lock().extend(head.strip_prefix("delete ").and_then(|rest| rest.split(' ').next()).map(str::to_owned));
+        (200, b"all of it".to_vec())
+    });
+    drop(unfinished::Note::write(dir.path(), "old.snapshot", "ended").unwrap());
+    let _running = unfinished::Note::write(dir.path(), "other.snapshot", "running").unwrap();
+
+    let s3 = S3::new(config, clock()).unwrap();
+    for _ in 0..2 {
+        s3.put(&path, "a.snapshot").await.unwrap();
+    }
+    assert_eq!(*deletions.lock(), ["/b/old.snapshot?uploadid=ended"]);
 }
 
 #[test]

@@ -12,6 +12,8 @@ use http_body_util::BodyExt;
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
+use super::sign::Payload;
+use super::unfinished::Note;
 use super::{S3, S3Error, S3Request, TEXT_BYTES_MAX, refusal, xml};
 use skiff_base::hex::hex;
 
@@ -50,28 +52,35 @@ impl S3 {
     pub(super) async fn upload(&self, path: &Path, key: &str) -> Result<Checksum, S3Error> {
         const OPERATION: &str = "upload the snapshot";
         let unreadable = |source| S3Error::File { action: "read", path: path.to_owned(), source };
+        let folder = path.parent().unwrap_or(path);
+        self.abort_unfinished(folder).await;
+
         let mut file = Parts::open(path).await.map_err(unreadable)?;
         let mut sum = Hasher::new();
         let first = file.next().await.map_err(unreadable)?;
         sum.add(&first);
         if first.len() < PART_BYTES {
-            self.execute(OPERATION, S3Request { body: first, ..S3Request::new(Method::PUT, key) }).await?;
+            let payload = Payload::of(&first);
+            self.transfer(OPERATION, S3Request { body: first, ..S3Request::new(Method::PUT, key) }, payload).await?;
             return Ok(sum.end());
         }
+
         let response = self
             .execute(OPERATION, S3Request { query: &[("uploads", "")], ..S3Request::new(Method::POST, key) })
             .await?;
         let upload =
             xml::first(&response.text(), "UploadId").ok_or(S3Error::UnexpectedResponse { operation: OPERATION })?;
+        // A full disk must not keep the snapshot from the bucket.
+        let note = Note::write(folder, key, &upload).ok();
+
         let parts = self.upload_parts(&mut file, first, &mut sum, key, &upload, path);
         let ended = match parts.await {
             Ok(etags) => self.complete(key, &upload, &etags).await,
             Err(error) => Err(error),
         };
-        if ended.is_err() {
-            // Parts of incomplete uploads cost money until they are deleted.
-            let query = [("uploadId", upload.as_str())];
-            let _ = self.execute(OPERATION, S3Request { query: &query, ..S3Request::new(Method::DELETE, key) }).await;
+        let is_settled = ended.is_ok() || self.abort(key, &upload).await;
+        if let Some(note) = note.filter(|_| is_settled) {
+            note.discard();
         }
         ended.map(|()| sum.end())
     }
@@ -92,9 +101,9 @@ impl S3 {
                 u16::try_from(etags.len() + 1).map_err(|_| S3Error::UnexpectedResponse { operation: OPERATION })?;
             let number = number.to_string();
             let query = [("partNumber", number.as_str()), ("uploadId", upload)];
-            let response = self
-                .execute(OPERATION, S3Request { query: &query, body: part, ..S3Request::new(Method::PUT, key) })
-                .await?;
+            let payload = Payload::of(&part);
+            let request = S3Request { query: &query, body: part, ..S3Request::new(Method::PUT, key) };
+            let response = self.transfer(OPERATION, request, payload).await?;
             if response.etag.is_empty() {
                 return Err(S3Error::UnexpectedResponse { operation: OPERATION });
             }
@@ -160,10 +169,11 @@ impl S3 {
     }
 
     async fn read(&self, key: &str, mut take: impl FnMut(&[u8]) -> Result<(), S3Error>) -> Result<Checksum, S3Error> {
-        let response = self.transport.open_with_retries(|| self.sign(&S3Request::new(Method::GET, key))).await?;
-        let (head, mut body) = response.into_parts();
+        let opened = self.transport.open_with_retries(|| self.sign(&S3Request::new(Method::GET, key)));
+        let (head, mut body) = self.with_timeout(opened).await?.into_parts();
         if !head.status.is_success() {
-            let text = body.frame().await.and_then(Result::ok).and_then(|frame| frame.into_data().ok());
+            let frame = self.with_timeout(async { Ok(body.frame().await) }).await?;
+            let text = frame.and_then(Result::ok).and_then(|frame| frame.into_data().ok());
             return Err(refusal(
                 "download the snapshot",
                 head.status,
@@ -171,7 +181,7 @@ impl S3 {
             ));
         }
         let mut sum = Hasher::new();
-        while let Some(frame) = body.frame().await {
+        while let Some(frame) = self.with_timeout(async { Ok(body.frame().await) }).await? {
             let frame = frame.map_err(|error| self.transport.unreachable(error))?;
             if let Some(part) = frame.data_ref() {
                 take(part)?;

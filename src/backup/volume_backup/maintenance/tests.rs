@@ -35,7 +35,7 @@ impl KeyStore for Unused {
     }
 }
 
-/// A repository with the snapshot `1` and a lock.
+/// A repository with the snapshot `1`.
 struct Site {
     dir: tempfile::TempDir,
     backups: Backups,
@@ -56,10 +56,9 @@ impl Site {
         };
 
         let site = Self { backups: Backups::new(repositories, config, dir.path().join("cache")), dir };
-        for file in [site.file("snapshots"), site.file("locks")] {
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, "").unwrap();
-        }
+        let file = site.file("snapshots");
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "").unwrap();
         site
     }
 
@@ -67,8 +66,8 @@ impl Site {
         self.dir.path().join("volumes").join(REPOSITORY).join(folder).join(snapshot_id('1'))
     }
 
-    fn maintenance<'a>(&'a self, ctx: &'a Context, settled: Duration) -> Maintenance<'a> {
-        Maintenance { ctx, backups: &self.backups, start_time: hour(0), settled }
+    fn maintenance<'a>(&'a self, ctx: &'a Context) -> Maintenance<'a> {
+        Maintenance { ctx, backups: &self.backups, start_time: hour(0) }
     }
 }
 
@@ -91,24 +90,21 @@ fn prunes_keep_their_distance() {
     assert_eq!(memory.prune_due, Some(REQUESTED_PRUNE_PERIOD));
 }
 
-#[tokio::test]
-async fn a_lock_is_removed_only_when_no_earlier_job_and_no_other_cluster_can_hold_it() {
-    let ctx = Objects::new([kube_system()]).context(Arc::new(Unused)).await;
-    let is_removed = async |has_met_lock: bool, settled: Duration, is_shared: bool| {
-        let site = Site::new();
-        let mut situation = Situation::of(&ctx.cache.snapshot(), &repository());
-        situation.is_shared = is_shared;
-        let mut memory = Memory { has_met_lock, ..Memory::default() };
+#[test]
+fn leftovers_stay_while_attempts_can_reuse_them_and_go_at_once_if_room_is_short() {
+    let minute = Duration::from_secs(60);
+    let mut memory = Memory { pruned: Some(Duration::ZERO), ..Memory::default() };
+    memory.note_leftovers(Leftovers::None, true, minute);
+    assert_eq!(memory.next_prune(), None);
 
-        site.maintenance(&ctx, settled).remove_locks(&repository(), &situation, &mut memory).await.unwrap();
-        assert!(site.file("snapshots").exists());
-        !site.file("locks").exists()
-    };
+    memory.note_leftovers(Leftovers::Reusable, false, minute);
+    memory.note_leftovers(Leftovers::Reusable, false, 2 * minute);
+    assert_eq!(memory.next_prune(), Some(2 * minute + PRUNE_PERIOD));
 
-    assert!(is_removed(true, Duration::ZERO, false).await);
-    assert!(!is_removed(false, Duration::ZERO, false).await);
-    assert!(!is_removed(true, JOB_LEASE, false).await);
-    assert!(!is_removed(true, Duration::ZERO, true).await);
+    memory.note_leftovers(Leftovers::Useless, false, 3 * minute);
+    assert_eq!(memory.next_prune(), Some(REQUESTED_PRUNE_PERIOD));
+    memory.note_leftovers(Leftovers::Useless, true, 4 * minute);
+    assert_eq!(memory.next_prune(), Some(4 * minute));
 }
 
 #[tokio::test]
@@ -122,7 +118,7 @@ async fn a_pending_backup_that_another_copy_of_the_cluster_has_completed_is_labe
         let mut memory = Memory::default();
         let tags = ["skiff".to_owned(), "id=uid-a".to_owned(), format!("incarnation={incarnation}")];
         memory.listing.add(&snapshot_id('1'), hour(1), &tags, 1);
-        Site::new().maintenance(&ctx, Duration::ZERO).update_objects(&repository(), &mut memory).await.unwrap();
+        Site::new().maintenance(&ctx).update_objects(&repository(), &mut memory).await.unwrap();
 
         let backup = Record::read(&api.get(pending.key())).unwrap();
         assert!(backup.is_completed());

@@ -11,6 +11,7 @@ head -c 60M /dev/urandom >$(directory_of data)/large
 is "a full directory" 'Failed .*no space left.*' "$(failure full)"
 await "a report of it" 'problems | grep "BackupFailed.*no space left"'
 rm $(directory_of data)/large
+await "the prune of its packs" "[ -z \"\$(find $STORE/volumes -type f -size +1M)\$(processes_with 1 max-repack-size)\" ]"
 
 # The server may have a mount namespace of its own.
 mounts() { nsenter -t $(pid) -m "$@" || broken "$* fails"; }
