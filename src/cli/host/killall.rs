@@ -37,6 +37,9 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 const CNI_CACHES: [&str; 2] = ["/var/lib/cni", "/run/cni/lib"];
 /// That of the pods of a node with the default data directory.
 const SHARED_CGROUP: &str = "kubepods";
+const CGROUPS: &str = "/sys/fs/cgroup";
+/// How the names of restic's cgroups begin. A skiff that was killed leaves them behind.
+const RESTIC_CGROUP: &str = "skiff-restic-";
 
 /// What a command is about.
 pub struct Target {
@@ -224,8 +227,13 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     remove_cni_results(&names.bridge);
     if !is_cgroup_shared(&paths) {
         init.stop_slice(&paths.cgroup);
-        remove_cgroups(Path::new("/sys/fs/cgroup"), &paths.cgroup, 3);
+        // With cgroup v1, systemd removes a slice only from the hierarchies that it manages.
+        let slice = format!("{}.slice", paths.cgroup.replace('-', "_"));
+        remove_cgroups(Path::new(CGROUPS), &|dir| file_name(dir) == paths.cgroup || file_name(dir) == slice, 3);
     }
+    // Another skiff on this machine has a lock on those that it uses.
+    let is_unlocked = |dir: &Path| File::open(dir).is_ok_and(|dir| dir.try_lock().is_ok());
+    remove_cgroups(Path::new(CGROUPS), &|dir| file_name(dir).starts_with(RESTIC_CGROUP) && is_unlocked(dir), 5);
     remove_shared_state(&paths);
     erase::remove_tree(&paths.run)
 }
@@ -367,8 +375,8 @@ fn is_of_other_pod(cgroups: &str, own_pods: &[String]) -> bool {
     is_in_pod && !own_pods.iter().any(|uid| cgroups.contains(&format!("pod{uid}")))
 }
 
-/// Removes the cgroups called `name`, at most `depth` levels below `dir`.
-fn remove_cgroups(dir: &Path, name: &str, depth: u8) {
+/// Removes the node's cgroups, at most `depth` levels below `dir`.
+fn remove_cgroups(dir: &Path, is_own: &dyn Fn(&Path) -> bool, depth: u8) {
     fn children(dir: &Path) -> impl Iterator<Item = PathBuf> {
         entries(dir).into_iter().filter(|entry| entry.symlink_metadata().is_ok_and(|it| it.is_dir()))
     }
@@ -379,9 +387,9 @@ fn remove_cgroups(dir: &Path, name: &str, depth: u8) {
     }
 
     for child in children(dir) {
-        match file_name(&child) == name {
+        match is_own(&child) {
             true => remove(&child),
-            false if depth > 1 => remove_cgroups(&child, name, depth - 1),
+            false if depth > 1 => remove_cgroups(&child, is_own, depth - 1),
             false => (),
         }
     }

@@ -27,10 +27,13 @@ const CONTROLLERS: &[&str] = &[
     "rdma",
 ];
 
+/// Runtimes create a container's cgroup also in the v2 hierarchy of a hybrid machine, and in named ones such as OpenRC's.
+const OTHER: &str = "other";
+
 /// The mounted cgroup hierarchies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hierarchy {
-    /// Cgroup v1: mount points by controller.
+    /// Cgroup v1: mount points by controller. A hierarchy without a known one has the name `other`.
     Split(Vec<(String, PathBuf)>),
     /// Cgroup v2.
     Unified(PathBuf),
@@ -45,9 +48,13 @@ impl Hierarchy {
     /// A hybrid hierarchy counts as v1.
     fn from_mounts(table: &str) -> Option<Self> {
         let mut split = Vec::new();
+        let mut others = Vec::new();
         let mut unified = None;
         for mount in mounts::parse(table) {
             match mount.fs_type {
+                "cgroup" if !mount.fs_options.split(',').any(|option| CONTROLLERS.contains(&option)) => {
+                    others.push(mount.point);
+                }
                 "cgroup" => {
                     let controllers = mount.fs_options.split(',').filter(|option| CONTROLLERS.contains(option));
                     split.extend(controllers.map(|controller| (controller.to_owned(), mount.point.clone())));
@@ -56,7 +63,11 @@ impl Hierarchy {
                 _ => (),
             }
         }
-        if !split.is_empty() { Some(Self::Split(split)) } else { unified.map(Self::Unified) }
+        if split.is_empty() {
+            return unified.map(Self::Unified);
+        }
+        split.extend(others.into_iter().chain(unified).map(|point| (OTHER.to_owned(), point)));
+        Some(Self::Split(split))
     }
 
     pub fn is_unified(&self) -> bool {
@@ -107,10 +118,15 @@ impl Hierarchy {
 
     /// Removes the cgroup at `path` and its children, except those with processes.
     pub fn remove(&self, path: &str) {
+        self.all_dirs(path).iter().for_each(|dir| remove_tree(dir));
+    }
+
+    /// The directories of a cgroup in every hierarchy.
+    pub(super) fn all_dirs(&self, path: &str) -> Vec<PathBuf> {
         let relative = path.trim_start_matches('/');
         match self {
-            Self::Unified(mount) => remove_tree(&mount.join(relative)),
-            Self::Split(mounts) => mounts.iter().for_each(|(_, mount)| remove_tree(&mount.join(relative))),
+            Self::Unified(mount) => vec![mount.join(relative)],
+            Self::Split(mounts) => mounts.iter().map(|(_, mount)| mount.join(relative)).collect(),
         }
     }
 }
@@ -188,12 +204,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hybrid_machine_counts_as_version_one() {
+    fn a_hybrid_machine_counts_as_version_one_and_has_pods_in_all_its_trees() {
         let hybrid = "1 0 0:1 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,relatime,cpu\n\
                       1 0 0:1 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,relatime,name=systemd\n\
+                      1 0 0:1 / /sys/fs/cgroup/openrc rw - cgroup openrc rw,relatime,name=openrc\n\
                       1 0 0:1 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw,relatime\n";
-        let Some(Hierarchy::Split(found)) = Hierarchy::from_mounts(hybrid) else { panic!("two trees") };
-        assert_eq!(found.len(), 2);
+        let found = Hierarchy::from_mounts(hybrid).unwrap();
+        let dirs =
+            ["cpu", "systemd", "openrc", "unified"].map(|name| PathBuf::from(format!("/sys/fs/cgroup/{name}/pod")));
+        assert!(!found.is_unified());
+        assert_eq!(found.all_dirs("/pod"), dirs);
         let pure = "1 0 0:1 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw,nosuid\n";
         assert_eq!(Hierarchy::from_mounts(pure), Some(Hierarchy::Unified("/sys/fs/cgroup".into())));
     }

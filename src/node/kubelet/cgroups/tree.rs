@@ -183,9 +183,9 @@ impl Cgroups {
         }
     }
 
-    /// UIDs of the pods that have a cgroup.
+    /// UIDs of the pods that have a cgroup in any hierarchy.
     pub(crate) fn pods(&self) -> BTreeSet<String> {
-        let dirs = self.pod_dirs("");
+        let dirs = BTreeSet::from_iter(self.pod_paths("").flat_map(|path| self.hierarchy.all_dirs(&path)));
         let children = dirs.iter().filter_map(|dir| dir.parent()).flat_map(children);
         children.filter_map(|dir| pod_uid(dir.file_name()?.to_str()?)).collect()
     }
@@ -210,11 +210,13 @@ impl Cgroups {
     }
 
     /// Wherever the pod's cgroup may be.
+    fn pod_paths(&self, uid: &str) -> impl Iterator<Item = String> {
+        CLASSES.into_iter().flat_map(move |class| [self.new_pod_path(uid, class), self.plain_pod_path(uid, class)])
+    }
+
     fn pod_dirs(&self, uid: &str) -> BTreeSet<PathBuf> {
-        let paths =
-            CLASSES.into_iter().flat_map(|class| [self.new_pod_path(uid, class), self.plain_pod_path(uid, class)]);
         // With cgroup v1, either controller may be missing.
-        paths
+        self.pod_paths(uid)
             .flat_map(|path| ["cpu", "memory"].map(|controller| self.hierarchy.dir(controller, &path)))
             .flatten()
             .collect()
