@@ -116,7 +116,8 @@ fn claimed(
     })
 }
 
-fn mount_options(persistent: &Tree) -> Vec<String> {
+/// The options with which a PersistentVolume is mounted.
+pub fn mount_options(persistent: &Tree) -> Vec<String> {
     let annotated = persistent.map("metadata.annotations").and_then(|all| all.get(BETA_MOUNT_OPTIONS));
     // CSI drivers get only the field.
     match annotated.and_then(Tree::as_str).filter(|_| !persistent.has("spec.csi")) {

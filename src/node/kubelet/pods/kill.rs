@@ -10,9 +10,9 @@ use futures_util::future::{FusedFuture, join_all};
 use skiff_runtime::containerd::cni_cache::{self, Results};
 use tokio::sync::watch;
 
-use super::hooks;
 use super::plan::KillReason;
 use super::seen::{Instance, Seen};
+use super::{hidden, hooks};
 use crate::context::Context;
 use skiff_cri::client::CriError;
 use skiff_pod::spec::{Container, Handler, NodePod, Role};
@@ -93,6 +93,11 @@ pub async fn container(
     why: Option<KillReason>,
     turn: Option<Turn>,
 ) {
+    // No hook can run in such a container.
+    if hidden::stop(ctx, pod, instance, Duration::from_secs(grace_seconds.max(GRACE_SECONDS_MIN).unsigned_abs())).await
+    {
+        return;
+    }
     let Some((role, spec)) = pod.container(&instance.name) else {
         let _ = ctx.cri.stop_container(&instance.id, grace_seconds.max(GRACE_SECONDS_MIN)).await;
         return;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use k8s_cri::v1::{PodSandboxConfig, RuntimeHandlerFeatures, StatusResponse};
 use tokio::sync::Mutex;
 
+use super::crun;
 use super::env;
 use super::env_file;
-use super::hidden;
 use super::hooks;
 use super::kill;
 use super::make::mounts::{MountError, MountInputs};
@@ -18,6 +18,7 @@ use super::make::{self, hosts};
 use super::pace;
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
+use super::started::{self, Run};
 use super::user_namespace::{Mapping, UserNamespaceError};
 use crate::cgroups::amounts;
 use crate::cgroups::tree::CgroupError;
@@ -214,8 +215,10 @@ pub async fn container(
     };
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
 
-    let alone = hidden::make_way(ctx, pod, &container.name, seen).await;
-    alone.map_err(|error| failed("CreateContainerError", error.to_string()))?;
+    if crun::may_refuse(ctx, pod, container) {
+        let handler = runtime_handler(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
+        Box::pin(crun::check(ctx, pod, container, &handler)).await.map_err(|error| config_failed(error.to_string()))?;
+    }
 
     let users = user_namespace(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
     let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
@@ -292,6 +295,10 @@ pub async fn container(
         Err(error) => return Err(failed("CreateContainerError", error.message())),
     };
     ctx.record_event(pod, name, false, "Created", "Container created".into());
+    let run = Run { id: id.clone(), attempt, sandbox_id: sandbox.id.clone(), created_at: ctx.now() };
+    if let Err(error) = started::record(&ctx.paths, pod, container, run).await {
+        return Err(failed("RunContainerError", format!("cannot record the start: {}", ErrorChain(&error))));
+    }
     if let Err(error) = ctx.cri.start_container(&id).await {
         return Err(failed("RunContainerError", without_id(&error, &id, &container.name)));
     }

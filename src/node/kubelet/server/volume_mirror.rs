@@ -12,6 +12,7 @@ use k8s_cri::v1::ContainerState;
 use super::answer::{self, Answer, Failure};
 use super::post;
 use crate::context::Context;
+use crate::pods::hidden;
 use crate::pods::make::names;
 use skiff_base::service::Scope;
 use skiff_cri::client::CriError;
@@ -59,18 +60,23 @@ async fn execute(ctx: &Context, request: wire::Request, data: Bytes) -> Result<V
 /// Finds also those without a record of their use: pods with a `hostPath` in the volume, and those of an older version.
 async fn pods_that_mount(ctx: &Context, volume: &Path) -> Result<Vec<String>, CriError> {
     let mut containers = ctx.cri.containers(&StringMap::default()).await?;
+    let hidden = hidden::running(ctx, &StringMap::default(), &containers).await?;
     containers.retain(|container| container.state != ContainerState::ContainerExited as i32);
     // At once, since an application is down meanwhile.
     let statuses = try_join_all(containers.iter().map(|container| ctx.cri.container(&container.id))).await?;
 
-    let mut pods = BTreeSet::new();
-    for (container, status) in containers.iter().zip(statuses) {
+    let mut users = Vec::from_iter(hidden.into_iter().map(|record| (record.labels, record.host_paths)));
+    for (container, status) in containers.into_iter().zip(statuses) {
         let Some(status) = status else { continue };
-        let sources: Vec<PathBuf> = status.mounts.into_iter().map(|mount| mount.host_path.into()).collect();
+        users.push((container.labels, status.mounts.into_iter().map(|mount| PathBuf::from(mount.host_path)).collect()));
+    }
+
+    let mut pods = BTreeSet::new();
+    for (labels, sources) in users {
         let volume = volume.to_owned();
         if Scope::blocking(move || sources.iter().any(|source| mirror::fence::shows(source, &volume))).await {
-            let namespace = container.labels.get(names::POD_NAMESPACE).map_or("", String::as_str);
-            let name = container.labels.get(names::POD_NAME).map_or("", String::as_str);
+            let namespace = labels.get(names::POD_NAMESPACE).map_or("", String::as_str);
+            let name = labels.get(names::POD_NAME).map_or("", String::as_str);
             pods.insert(format!("{namespace}/{name}"));
         }
     }

@@ -6,6 +6,7 @@
 mod bare_machine;
 pub mod cni_cache;
 pub mod config;
+pub mod containers;
 pub mod default_runtime;
 mod drop_ins;
 mod duplicates;

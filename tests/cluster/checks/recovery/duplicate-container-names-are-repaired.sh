@@ -10,6 +10,8 @@ first=$(container twin); other=$(container other)
 # As on a full disk, containerd cannot save the container's status at its start, and hides it.
 saved=$D/1/agent/containerd/io.containerd.grpc.v1.cri/containers/$first
 mount --bind -o ro "$saved" "$saved" || broken
+# Earlier versions did not look for hidden containers. Without its label, this one does not find it either.
+ctr -a "$state/containerd.sock" -n k8s.io containers label "$first" io.kubernetes.pod.uid=other >/dev/null || broken "cannot label"
 # As after a restore and a power cut, neither a status nor a log tells that the pod has run.
 lab stop "$L" 1; kill -9 "$(cat "$state/skiff.pid")"
 mapfile -t arguments <"$D/1.args"

@@ -7,6 +7,7 @@ use k8s_cri::v1::{ContainerState, PodSandboxState};
 
 use super::Pods;
 use super::sweep::pod_of;
+use crate::pods::hidden;
 use crate::pods::make::names;
 use skiff_cri::client::CriError;
 use skiff_object::StringMap;
@@ -40,6 +41,7 @@ impl Pods {
         let namespace = StringMap::from([(names::POD_NAMESPACE.to_owned(), pod.namespace().to_owned())]);
         let mut sandboxes = self.ctx.cri.sandboxes(&namespace).await?;
         let mut containers = self.ctx.cri.containers(&namespace).await?;
+        let hidden = hidden::running(&self.ctx, &namespace, &containers).await?;
         let has_run = sandboxes.iter().filter_map(|one| pod_of(&one.labels)).any(|owner| owner.uid() == pod.uid());
         let start = if has_run { Start::Repeated } else { Start::First };
 
@@ -47,6 +49,7 @@ impl Pods {
         containers
             .retain(|one| matches!(one.state(), ContainerState::ContainerRunning | ContainerState::ContainerUnknown));
         let labels = sandboxes.iter().map(|one| &one.labels).chain(containers.iter().map(|one| &one.labels));
+        let labels = labels.chain(hidden.iter().map(|one| &one.labels));
 
         let live = self.live_uids();
         let workers = self.lock();

@@ -230,6 +230,15 @@ fn reported<'a>(report: &ReportedContainer, pod: &'a NodePod) -> Option<&'a Tree
     pod.status.items(list).iter().find(|status| status["name"] == report.name.as_str())
 }
 
+/// How the container with this ID of the runtime has ended, according to the API.
+pub(in crate::pods) fn reported_exit(pod: &NodePod, id: &str) -> Option<Exit> {
+    let lists = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
+    let statuses = lists.into_iter().flat_map(|list| pod.status.items(list));
+    let ends = statuses.flat_map(|status| ["state", "lastState"].map(|state| read_ended(&status[state]["terminated"])));
+    let has_id = |ended: &Ended| ended.container_id.split_once("://").is_some_and(|(_, own)| own == id);
+    ends.flatten().find(has_id).map(|ended| ended.exit)
+}
+
 /// Restores restart count and last state from the API, if the previous container was removed.
 fn recall_removed(report: &mut ReportedContainer, pod: &NodePod) {
     let Some(old) = reported(report, pod) else { return };

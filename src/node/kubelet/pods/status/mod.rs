@@ -7,6 +7,7 @@ mod phase;
 use std::net::IpAddr;
 
 pub use conditions::{BY_KUBELET, OWNED};
+pub(super) use containers::reported_exit;
 pub use containers::{ReportedContainer, Shown, resources as resources_to_tree};
 pub use phase::Phase;
 

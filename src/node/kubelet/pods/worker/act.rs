@@ -20,7 +20,7 @@ use crate::pods::plan::{Failure, KillReason, NO_NETWORK, Step, Waiting};
 use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::start::{self, SandboxError};
-use crate::pods::{kill, offline, pace};
+use crate::pods::{hidden, kill, offline, pace};
 use skiff_pod::spec::NodePod;
 
 const CONFIRM_RETRY: Duration = Duration::from_secs(2);
@@ -147,7 +147,7 @@ impl Executor {
         let why = Some(KillReason::RestartAllContainers);
         join_all(live.map(|one| kill::container(&self.ctx, pod, one, seen, 0, why, None))).await;
         for id in ids {
-            if let Err(error) = self.ctx.cri.remove_container(id).await {
+            if let Err(error) = hidden::remove_container(&self.ctx, pod, id).await {
                 return self.failed(pod, "cannot remove a container to restart it", &error);
             }
         }

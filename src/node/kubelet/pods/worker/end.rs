@@ -4,7 +4,7 @@ use super::act::Executor;
 use super::state::{Garbage, Outcome};
 use crate::logs::history;
 use crate::pods::seen::{Instance, Seen};
-use crate::pods::{kill, report, start, user_namespace};
+use crate::pods::{hidden, kill, report, start, user_namespace};
 use crate::volumes;
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
@@ -25,7 +25,7 @@ impl Executor {
             if let Some(instance) = seen.instance(id) {
                 self.retire_logs(pod, instance, seen).await;
             }
-            errors.extend(cri.remove_container(id).await.err());
+            errors.extend(hidden::remove_container(&self.ctx, pod, id).await.err());
         }
         for id in &garbage.sandboxes {
             errors.extend(cri.remove_sandbox(id).await.err());

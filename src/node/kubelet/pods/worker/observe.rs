@@ -14,6 +14,7 @@ use crate::context::ContextRef;
 use crate::logs::files::PodRecord;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
+use crate::pods::hidden::{Finder, RuntimeStart};
 use crate::pods::plan::{Health, KillReason};
 use crate::pods::runtime;
 use crate::pods::seen::{Instance, Seen};
@@ -41,6 +42,7 @@ pub(super) struct Observer {
     probes: Probes,
     publisher: Publisher,
     log_record: PodRecord,
+    finder: Finder,
     /// Until a new pod has its first container.
     starting_since: Option<Duration>,
     /// When the status of everything that runs was last read.
@@ -60,6 +62,7 @@ impl Observer {
             signals,
             probes,
             log_record: PodRecord::default(),
+            finder: Finder::default(),
             starting_since,
             statuses_read_at: Duration::ZERO,
             has_seen_mirror: false,
@@ -207,21 +210,24 @@ impl Observer {
 
     /// Reads the pod's state, and repeats it until the state reflects all events or a timeout expires.
     async fn look(&mut self, uid: &str) -> CriResult<Arc<Seen>> {
-        let before = &*self.signals.seen();
+        let before: &Seen = &self.signals.seen();
         let began = self.ctx.clock.elapsed();
         let mut pause = LAG_STEP;
         loop {
             let hints: HashSet<String> = self.signals.ended.lock().clone();
             let is_full = !hints.is_empty() || began >= self.statuses_read_at + STATUS_TTL;
-            let exited = is_full.then(|| runtime::only_exited(before));
+            let known = self.finder.without_added(if is_full { runtime::only_exited(before) } else { before.clone() });
+            let start = RuntimeStart::read(&self.ctx);
             let timer = RELIST_SECONDS.timer(&[]);
-            let mut seen = runtime::look(&self.ctx.cri, uid, exited.as_ref().unwrap_or(before)).await?;
+            let mut seen = runtime::look(&self.ctx.cri, uid, &known).await?;
             drop(timer);
+            let pod = self.updates.borrow().pod.clone();
+            self.finder.complete(&self.ctx, &pod, start, before, &mut seen).await?;
             if is_full || before.is_quiet() {
                 self.statuses_read_at = began;
             }
 
-            seen.order_ips(&self.updates.borrow().pod, &self.ctx.config.node_ips());
+            seen.order_ips(&pod, &self.ctx.config.node_ips());
             interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
             for sandbox in &mut seen.sandboxes {
                 sandbox.is_ready &= self.signals.lost_sandbox.lock().as_ref() != Some(&sandbox.id);
