@@ -39,6 +39,8 @@ pub enum Error {
     Unwritable(String),
     #[error("restic ran out of memory with a limit of {} MiB: raise --volume-backup-memory-limit", .limit_bytes >> 20)]
     OutOfMemory { limit_bytes: u64 },
+    #[error("restic has to give way: {0}")]
+    NoRoom(skiff_base::room::Shortage),
     #[error("restic was killed; if the machine ran out of memory, lower --volume-backup-memory-limit")]
     Killed,
     #[error("restic has failed: {0}")]

@@ -12,6 +12,7 @@ mod output;
 mod process;
 mod program;
 mod relay;
+mod room;
 mod scratch;
 mod shared;
 mod sizing;
@@ -30,6 +31,7 @@ pub use error::Error;
 pub use gateway::Gateway;
 pub use program::{Program, find, installed};
 pub use relay::upload;
+pub use room::{MEMORY_BYTES_MIN, offer_caches};
 pub use shared::Shared;
 pub use version::Version;
 

@@ -29,6 +29,7 @@ use crate::{Error, Repository, Shared};
 use skiff_base::beneath::Dir;
 use skiff_base::clock::SystemClock;
 use skiff_base::hex::hex;
+use skiff_base::room::{Chore, spare_memory_bytes};
 use skiff_base::service::Scope;
 use skiff_security::random_bytes;
 use skiff_volume_api::backups::Progress;
@@ -110,6 +111,7 @@ pub async fn run(
     invocation: Invocation,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> Result<Finished, Error> {
+    crate::room::wait_for_memory().await?;
     let (reporter, mut reports) = watch::channel(Progress::default());
     let (sender, result) = oneshot::channel();
     let repository = repository.clone();
@@ -142,7 +144,8 @@ async fn supervise(
     let _ = tokio::time::timeout(relay::RELEASE_TIMEOUT, orphans).await;
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let sizing = Sizing::new(repository.limits, skiff_base::memory::available_bytes(), cores);
+    let sizing =
+        Sizing::new(repository.limits, skiff_base::memory::available_bytes(), cores).within(spare_memory_bytes());
     let (mut stdout, stdout_writer) = Stream::open().map_err(Error::io("make a pipe"))?;
     let (mut stderr, stderr_writer) = Stream::open().map_err(Error::io("make a pipe"))?;
     let mut command = Command::new("/proc/self/exe");
@@ -260,6 +263,7 @@ fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Op
 impl Launch {
     fn run_to_end(self) -> Result<Exit, Error> {
         let Self { mut command, program, name, repository, invocation, sizing, state } = self;
+        let chore = crate::room::chore(invocation.operation, &repository.cache_dir);
         let scratch = Scratch::create(&repository.cache_dir, &repository.id, &name);
         let scratch = scratch.map_err(Error::io("prepare the cache of restic"))?;
         let cgroup = Cgroup::create(&name, &sizing, invocation.dir.as_deref());
@@ -293,7 +297,10 @@ impl Launch {
         let volume = volume.map_err(Error::io("open the volume"))?;
         command.env(jail::PLAN, plan).stdin(volume.map_or_else(Stdio::null, Stdio::from));
 
-        let status = spawn_and_wait(command, &state).map_err(Error::io("run restic"))?;
+        let status = spawn_and_wait(command, &state, &chore).map_err(Error::io("run restic"))?;
+        if let Some(shortage) = chore.shortage().filter(|_| !status.success()) {
+            return Err(Error::NoRoom(shortage));
+        }
         let exceeded_bytes = cgroup.has_killed_for_memory().then_some(sizing.memory_bytes);
         // 1 is restic's code for an error without a code of its own; a restore is stopped at its first error.
         // The cache costs only a download.
@@ -304,7 +311,7 @@ impl Launch {
     }
 }
 
-fn spawn_and_wait(mut command: Command, state: &Mutex<State>) -> io::Result<ExitStatus> {
+fn spawn_and_wait(mut command: Command, state: &Mutex<State>, chore: &Chore) -> io::Result<ExitStatus> {
     let mut starting = state.lock();
     if !matches!(*starting, State::Starting) {
         return Err(io::ErrorKind::Interrupted.into());
@@ -313,6 +320,7 @@ fn spawn_and_wait(mut command: Command, state: &Mutex<State>) -> io::Result<Exit
     let pid = Pid::from_child(&child);
     *starting = State::Running(pid);
     drop(starting);
+    chore.set_process(Some(pid.as_raw_nonzero().get()));
     // It has the pipes' other ends, whose closing tells the supervisor of the exit.
     drop(command);
 
@@ -320,6 +328,7 @@ fn spawn_and_wait(mut command: Command, state: &Mutex<State>) -> io::Result<Exit
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     while matches!(waitid(WaitId::Pid(pid), options), Err(rustix::io::Errno::INTR)) {}
     *state.lock() = State::Ended;
+    chore.set_process(None);
     child.wait()
 }
 

@@ -18,6 +18,8 @@ const PACK_MIB: &str = "8";
 pub struct Sizing {
     pub limits: Limits,
     pub memory_bytes: u64,
+    /// What restic tries to make do with.
+    target_bytes: u64,
     threads: u64,
 }
 
@@ -28,13 +30,20 @@ impl Sizing {
 
         let allowed_cores = limits.cpu_millis.map_or(u64::MAX, |millis| millis.div_ceil(1000).into());
         let threads = (cores as u64).min(allowed_cores).min(memory_bytes / MEMORY_PER_THREAD_BYTES).max(1);
-        Self { limits, memory_bytes, threads }
+        Self { limits, memory_bytes, target_bytes: memory_bytes, threads }
+    }
+
+    /// Aims at the memory that pods leave, since restic is stopped if it takes more. The limit stays.
+    pub fn within(self, spare_bytes: u64) -> Self {
+        // With less, the collector would run without a pause.
+        let target_bytes = self.memory_bytes.min(spare_bytes.max(MEMORY_PER_THREAD_BYTES));
+        Self { target_bytes, threads: self.threads.min(target_bytes / MEMORY_PER_THREAD_BYTES).max(1), ..self }
     }
 
     /// A version ignores the variables that it does not know, but not the flags.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         // The rest is for the program's code and the page cache.
-        let heap_bytes = self.memory_bytes / 3 * 2;
+        let heap_bytes = self.target_bytes / 3 * 2;
         let mut variables = vec![("GOMAXPROCS", self.threads.to_string()), ("GOMEMLIMIT", heap_bytes.to_string())];
         variables.push(("RESTIC_PACK_SIZE", PACK_MIB.into()));
         if self.is_small() {
@@ -59,7 +68,7 @@ impl Sizing {
     }
 
     fn is_small(&self) -> bool {
-        self.memory_bytes < SMALL_MEMORY_BYTES
+        self.target_bytes < SMALL_MEMORY_BYTES
     }
 }
 
@@ -76,6 +85,13 @@ mod tests {
         let large = Sizing::new(Limits::default(), 16_384 * MIB, 8);
         assert_eq!([large.memory_bytes, large.threads], [4096 * MIB, 8]);
         assert!(large.arguments(Operation::Restore).is_empty());
+    }
+
+    #[test]
+    fn a_large_machine_that_pods_have_filled_is_treated_as_a_small_one() {
+        let filled = Sizing::new(Limits::default(), 16_384 * MIB, 8).within(150 * MIB);
+        assert_eq!([filled.memory_bytes, filled.threads], [4096 * MIB, 1]);
+        assert!(filled.environment().contains(&("GOMEMLIMIT", (100 * MIB).to_string())) && filled.is_small());
     }
 
     #[test]

@@ -365,6 +365,9 @@ impl Runner<'_> {
         let now = self.ctx.cache.now();
         let earlier = match prepare(subject, records, now).await {
             Ok(earlier) => earlier,
+            Err(error @ RepositoryError::Restic(skiff_restic::Error::NoRoom(_))) => {
+                return self.wait(record, &error.to_string(), OBSTACLE_POLL).await;
+            }
             Err(error) => return self.fail(record, &error.to_string()).await,
         };
         let provenance = Provenance::next(subject.identity.incarnation(), earlier, now);
@@ -382,7 +385,7 @@ impl Runner<'_> {
 
     async fn report(&self, subject: &Subject<'_>, record: &Record, state: JobState) -> Turn {
         match state {
-            JobState::Waiting => self.note(record, "waiting for other jobs on its node", JOB_POLL).await,
+            JobState::Waiting => self.note(record, "waiting for other jobs or for memory on its node", JOB_POLL).await,
             JobState::Running(progress) => {
                 let status = BackupStatus { progress: Some(progress), message: String::new(), ..record.status.clone() };
                 if status != record.status && self.is_progress_due(subject.claim.key()) {

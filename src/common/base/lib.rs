@@ -23,6 +23,7 @@ pub mod platform;
 pub mod problems;
 pub mod process_stat;
 pub mod rand;
+pub mod room;
 pub mod seal;
 pub mod service;
 pub mod telemetry;

@@ -182,6 +182,7 @@ fn start_loops(
     shutdown: &Arc<Shutdown>,
     gateway: Option<Arc<dyn skiff_restic::Gateway>>,
 ) {
+    evict::own_work::publish_floors(&ctx);
     scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(skiff_runtime::images::folder::run(&ctx.images)));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))

@@ -17,16 +17,19 @@ use super::compare::{compare_contents, settle};
 use super::copy::{Copied, copy_tree};
 use super::old_directories::make_room;
 use super::volume_dir::VolumeDir;
-use crate::disk::Disk;
+use crate::disk::{Disk, Size};
 use skiff_base::beneath::Dir;
+use skiff_base::room::{self, Chore, Kind};
 use skiff_base::service::Scope;
 
 const RUNNING_MAX: usize = 2;
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// A request waits this long, so that a small copy needs only one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// A copy fails rather than leave less of its file system free, as that would evict pods.
+/// What a copy leaves free on a disk for which no pod is evicted.
 const FREE_PERCENT_MIN: u64 = 5;
+/// Above an eviction threshold, a copy leaves a hundredth of the disk up to this, for what pods write next.
+const MARGIN_MAX: Size = Size { bytes: 256 << 20, inodes: 10_000 };
 
 #[derive(Default)]
 pub struct Copies {
@@ -157,7 +160,8 @@ impl Copies {
     }
 
     fn run(&self, state: Option<&Path>, source: &Path, path: &Path) {
-        let result = self.copy(state, source, path);
+        let chore = Chore::begin(Kind::Copy, path);
+        let result = self.copy(state, source, path, &chore);
         if result.is_err() {
             // The error is that of the copy. Its record stays until nothing is left.
             let _ = VolumeDir::at(path).and_then(|target| target.erase_leftovers());
@@ -169,7 +173,7 @@ impl Copies {
         self.changed.notify_all();
     }
 
-    fn copy(&self, state: Option<&Path>, source: &Path, path: &Path) -> io::Result<Draft> {
+    fn copy(&self, state: Option<&Path>, source: &Path, path: &Path, chore: &Chore) -> io::Result<Draft> {
         if path.starts_with(source) {
             return Err(io::Error::other("the copy would be inside its source: change the pathPattern"));
         }
@@ -181,6 +185,7 @@ impl Copies {
             if !self.is_awaited(path) {
                 return Err(io::Error::other("the copy was cancelled"));
             }
+            check_not_stopped(chore)?;
             state.map_or_else(|| check_room(&draft, bytes), |state| make_room(state, &draft, bytes))
         };
         // The draft is new, so it has the present time of the file system's clock.
@@ -204,18 +209,45 @@ impl Copies {
     }
 }
 
-/// Fails unless `bytes` more fit into the draft.
+/// Fails unless `bytes` more fit into the draft. The temporary files of a backup give way to it.
 pub(super) fn check_room(draft: &Dir, bytes: u64) -> io::Result<()> {
-    if bytes > 0 && Disk::of(&draft.handle()).is_some_and(|disk| missing_bytes(disk, bytes) > 0) {
-        let why = format!("less than {FREE_PERCENT_MIN} % of the file system would stay free");
-        return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+    let dir = draft.handle();
+    let lack = || {
+        let disk = Disk::of(&dir)?;
+        let reserve = reserve_on(&dir, &disk);
+        if disk.available_bytes < bytes.saturating_add(reserve.bytes) {
+            return Some(format!("{} MiB", reserve.bytes.div_ceil(1 << 20)));
+        }
+        (disk.inodes_free < reserve.inodes).then(|| format!("{} inodes", reserve.inodes))
+    };
+    if bytes == 0 || lack().is_none() {
+        return Ok(());
     }
-    Ok(())
+
+    room::clear_disk(&dir, Kind::Staging, &|| lack().is_some());
+    let Some(reserve) = lack() else { return Ok(()) };
+    Err(io::Error::new(io::ErrorKind::StorageFull, format!("less than {reserve} of the file system would stay free")))
 }
 
-/// How much has to be freed before `bytes` more fit.
-pub(super) fn missing_bytes(disk: Disk, bytes: u64) -> u64 {
-    bytes.saturating_add(disk.capacity_bytes / 100 * FREE_PERCENT_MIN).saturating_sub(disk.available_bytes)
+/// Fails if pods need the space of the work.
+pub(super) fn check_not_stopped(chore: &Chore) -> io::Result<()> {
+    chore.shortage().map_or(Ok(()), |shortage| Err(io::Error::new(io::ErrorKind::StorageFull, shortage)))
+}
+
+/// How much has to be freed before `bytes` more fit on `disk`, which is that of `dir`.
+pub(super) fn missing_bytes(dir: &Path, disk: Disk, bytes: u64) -> u64 {
+    bytes.saturating_add(reserve_on(dir, &disk).bytes).saturating_sub(disk.available_bytes)
+}
+
+/// What copies leave free on `disk`, which is that of `dir`.
+pub(super) fn reserve_on(dir: &Path, disk: &Disk) -> Size {
+    let Some(floor) = room::disk_floor(dir) else {
+        return Size { bytes: disk.capacity_bytes / 100 * FREE_PERCENT_MIN, inodes: 0 };
+    };
+    let bytes = floor.bytes.saturating_add((disk.capacity_bytes / 100).min(MARGIN_MAX.bytes));
+    let inodes = floor.inodes.saturating_add((disk.inodes / 100).min(MARGIN_MAX.inodes));
+    // Btrfs counts no inodes.
+    Size { bytes, inodes: if disk.inodes == 0 { 0 } else { inodes } }
 }
 
 #[cfg(test)]

@@ -15,11 +15,12 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::copies::{check_room, missing_bytes};
-use crate::disk::{Disk, size_of};
+use crate::disk::{Disk, Size, size_of};
 use crate::quota::Projects;
 use crate::volume_dir::{VolumeDir, id_of, if_exists};
 use crate::{blocking, mounts, operations, provision, quota};
 use skiff_base::beneath::Dir;
+use skiff_base::room::{self, Kind};
 use skiff_volume_api::mirror::{OldDirectory, Replacement};
 
 /// In the kubelet's directory.
@@ -172,6 +173,10 @@ pub(crate) fn release(state: &Path, path: &Path) -> io::Result<()> {
     releases().insert(file_of(state, path), Instant::now());
     drop(alone);
 
+    // An image that turns out not to fit is removed again.
+    if room::is_unpacking_on(record.parent()) {
+        return Ok(());
+    }
     erase_while(state, |other| other.path() == record.path() && is_short(other.parent()))
 }
 
@@ -179,7 +184,7 @@ pub(crate) fn release(state: &Path, path: &Path) -> io::Result<()> {
 pub(crate) fn make_room(state: &Path, draft: &Dir, bytes: u64) -> io::Result<()> {
     let Err(full) = check_room(draft, bytes) else { return Ok(()) };
     let dir = draft.handle();
-    let missing = || Disk::of(&dir).map_or(0, |disk| missing_bytes(disk, bytes));
+    let missing = || Disk::of(&dir).map_or(0, |disk| missing_bytes(&dir, disk, bytes));
 
     let all = records(state)?;
     let erasable = all.iter().filter(|it| is_released(state, it) && shares_disk(it.parent(), &dir));
@@ -197,6 +202,13 @@ pub fn erase_oldest_beside(state: &Path, dir: &Path) -> io::Result<bool> {
     let has_erased = || records(state).is_ok_and(|left| left.len() < before);
     erase_while(state, |record| shares_disk(record.parent(), dir) && !has_erased())?;
     Ok(has_erased())
+}
+
+/// What has to stay free on `disk`, which is that of `dir`, so that no old directory is erased early. Blocks.
+pub(crate) fn reserve_on(state: &Path, dir: &Path, disk: &Disk) -> io::Result<Size> {
+    let has_any = records(state)?.iter().any(|record| record.is_present() && shares_disk(record.parent(), dir));
+    let percent = if has_any { 100 - SHORT_AT_PERCENT } else { 0 };
+    Ok(Size { bytes: disk.capacity_bytes / 100 * percent, inodes: disk.inodes / 100 * percent })
 }
 
 /// Counts the time of the old directories by the monotonic clock.
@@ -234,6 +246,10 @@ fn erase_while(state: &Path, is_in_the_way: impl Fn(&Record) -> bool) -> io::Res
     let mut result = Ok(());
     for record in records(state)? {
         if !is_in_the_way(&record) {
+            continue;
+        }
+        // Scratch files never outrank a user's data.
+        if is_released(state, &record) && !room::clear_disk(record.parent(), Kind::Restic, &|| is_in_the_way(&record)) {
             continue;
         }
         let _alone = lock();

@@ -44,6 +44,11 @@ pub async fn run(ctx: &Context) {
     futures_util::future::join(run_sweeps(ctx), super::old_directories::run(&ctx.paths.kubelet)).await;
 }
 
+/// Removes the abandoned and stopped drafts, for a disk that is short. The periodic sweep logs what fails. Cancel-safe.
+pub async fn sweep_now(ctx: &Context) {
+    sweep(ctx).await;
+}
+
 async fn run_sweeps(ctx: &Context) {
     let mut logged = HashSet::new();
     loop {
@@ -63,6 +68,7 @@ async fn run_sweeps(ctx: &Context) {
 /// Returns the messages of its failures.
 async fn sweep(ctx: &Context) -> HashSet<String> {
     ctx.volume_mirrors.expire();
+    ctx.volume_mirrors.end_stopped();
     let paths = match blocking(&ctx.paths.kubelet, recorded).await {
         Ok(paths) => paths,
         Err(error) => return [error.to_string()].into(),
@@ -70,14 +76,17 @@ async fn sweep(ctx: &Context) -> HashSet<String> {
 
     let mut errors = HashSet::new();
     for path in paths {
-        let _alone = lock(ctx, &path).await;
+        let alone = lock(ctx, &path).await;
         if ctx.volume_mirrors.is_awaited(&path) {
             continue;
         }
         let state = ctx.paths.kubelet.clone();
         let copies = ctx.volume_copies.clone();
-        let settled = blocking(&path, move |path| settle(&state, path, &copies)).await;
-        errors.extend(settled.err().map(|error| error.to_string()));
+        let settled = blocking(&path, move |path| {
+            let _alone = alone;
+            settle(&state, path, &copies)
+        });
+        errors.extend(settled.await.err().map(|error| error.to_string()));
     }
     errors
 }

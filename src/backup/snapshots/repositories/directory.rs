@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 
 use super::storage::VOLUMES;
 use super::{Error, SMALL_BYTES_MAX};
+use crate::SPARE_BYTES;
 use crate::s3::{Depth, Listing};
-use crate::{SPARE_BYTES, free_bytes};
 use skiff_base::hex::hex;
 use skiff_base::mounts;
 use skiff_base::service::Scope;
@@ -296,6 +296,12 @@ fn list(folder: &Path) -> io::Result<Listing> {
 
 fn entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
     absent_as_none(fs::read_dir(folder))?.into_iter().flatten().collect()
+}
+
+/// On a disk of the node, only the space above the eviction threshold counts as free.
+fn free_bytes(root: &Path) -> Option<u64> {
+    let floor_bytes = skiff_base::room::disk_floor(root).map_or(0, |floor| floor.bytes);
+    Some(crate::free_bytes(root)?.saturating_sub(floor_bytes))
 }
 
 fn absent_as_none<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -310,7 +310,7 @@ impl Execution<'_> {
         let ctx = &self.relocator.ctx;
         let Record { id, target, bytes, .. } = self.record;
         match advance_restore(ctx, &target.node, id, &target.path, *bytes, backup).await? {
-            JobState::Waiting => Ok(Outcome::Wait(format!("node {} runs other jobs", target.node))),
+            JobState::Waiting => Ok(Outcome::Wait(format!("node {} runs other jobs or lacks memory", target.node))),
             JobState::Running(progress) => {
                 self.set_progress(progress);
                 Ok(Outcome::Wait(String::new()))

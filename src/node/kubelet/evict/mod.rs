@@ -1,11 +1,12 @@
 //! Evicts pods under node pressure, or when they exceed their ephemeral storage limits.
 //!
-//! Thresholds are checked every ten seconds. Under disk pressure, the old directories of volumes, the logs of deleted
-//! containers, unused images and the containers of ended pods are removed first. Then one pod is evicted at a time.
+//! Thresholds are checked every ten seconds. skiff's own work stops first. Under disk pressure, the old directories of volumes,
+//! the logs of deleted containers, unused images and the containers of ended pods go next. Then one pod is evicted at a time.
 //! Disks are slow to measure, so [`memory`] has a loop of its own.
 
 pub mod limits;
 pub mod memory;
+pub(crate) mod own_work;
 pub mod pressure;
 pub mod rank;
 pub mod signals;
@@ -48,7 +49,11 @@ const ORDER: [Shared; 4] = [Shared::Memory, Shared::Disk, Shared::Inodes, Shared
 
 /// Runs the eviction loops.
 pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
-    tokio::join!(memory::run(&ctx, &pods), guard_disks_and_pids(&ctx, &pods, &collector));
+    tokio::join!(
+        memory::run(&ctx, &pods),
+        guard_disks_and_pids(&ctx, &pods, &collector),
+        own_work::watch_disks(&ctx, &pods, &collector)
+    );
 }
 
 async fn guard_disks_and_pids(ctx: &Context, pods: &Pods, collector: &Collector) {
@@ -61,6 +66,8 @@ async fn guard_disks_and_pids(ctx: &Context, pods: &Pods, collector: &Collector)
     let mut settled_at = Duration::ZERO;
     loop {
         tokio::time::sleep(LOOK_PERIOD).await;
+        own_work::publish_floors(ctx);
+        own_work::clear_disks(ctx, pods, collector).await;
         let mut met = observe();
         // Before the node reports pressure, which would keep pods away for minutes.
         while erase_old_directory(ctx, &met).await {
@@ -80,6 +87,7 @@ async fn guard_disks_and_pids(ctx: &Context, pods: &Pods, collector: &Collector)
         }
         if lacks_disk(&met) {
             reclaim_disk(ctx, pods, collector, &mut observe).await;
+            own_work::clear_disks(ctx, pods, collector).await;
             met = observe();
         }
 

@@ -12,6 +12,7 @@ use k8s_cri::v1::{Image, PodSandboxConfig};
 use parking_lot::Mutex;
 
 use super::context::Context;
+use super::evict::rank::is_critical;
 use super::metrics::{ENSURED_IMAGES, PULL_CHECKS, PULL_TIMES};
 use super::pods::backoff::BackOff;
 use super::pods::plan::Waiting;
@@ -245,7 +246,18 @@ impl Images {
             .pull_records
             .begin_over(name, present.as_ref().map(|image| image.id.as_str()))
             .map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
-        let pulled = pull::pull_with(&ctx.images, name, &credentials, sandbox).await;
+        let pulled = if pod.is_static || is_critical(pod) {
+            // Eviction makes room for such a pod.
+            pull::pull_with(&ctx.images, name, &credentials, sandbox).await
+        } else {
+            let pulled = Box::pin(pull::pull_giving_way(&ctx.images, name, &credentials, sandbox)).await;
+            let pulled = pulled.map_err(|shortage| format!("the pull was stopped: {shortage}"));
+            // If the image is there nevertheless, the pull stays on record, or every pod could use that image.
+            if pulled.is_err() && matches!(ctx.cri.image(name).await, Ok(None)) {
+                warn_unless(ctx.images.pull_records.end(name, None, ctx.now()));
+            }
+            pulled?
+        };
         let access = pulled.as_ref().ok().map(|(image, access)| (image.id.as_str(), access));
         warn_unless(ctx.images.pull_records.end(name, access, ctx.now()));
         pulled.map(|(image, _)| image)

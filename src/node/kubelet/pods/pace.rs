@@ -197,17 +197,27 @@ impl Pace {
                     self.changed.notify_waiters();
                     return Some(turn);
                 }
-                Verdict::Refuse => return None,
+                Verdict::Refuse => {
+                    // The pod finds the memory of restic at its next attempt.
+                    if self.machine_headroom_bytes() < SANDBOX_MARGIN_BYTES {
+                        skiff_base::room::stop_processes();
+                    }
+                    return None;
+                }
                 // Nothing tells when memory becomes free.
                 Verdict::Wait => _ = tokio::time::timeout(POLL_PERIOD, changed).await,
             }
         }
     }
 
-    fn headroom_bytes(&self) -> u64 {
+    fn machine_headroom_bytes(&self) -> u64 {
         let headroom = |threshold: u64| Some((meminfo("MemAvailable")? * 1024).saturating_sub(threshold));
         // Without a reading nothing is evicted either, and no pod would ever start.
-        let of_machine = self.threshold_bytes.and_then(headroom).unwrap_or(u64::MAX);
+        self.threshold_bytes.and_then(headroom).unwrap_or(u64::MAX)
+    }
+
+    fn headroom_bytes(&self) -> u64 {
+        let of_machine = self.machine_headroom_bytes();
         let Some(room) = self.pods_dir.as_deref().and_then(|dir| room_in(dir, 0)) else { return of_machine };
         room.available_bytes.saturating_sub(self.pods_threshold_bytes).min(of_machine)
     }

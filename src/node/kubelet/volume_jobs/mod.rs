@@ -7,12 +7,14 @@ mod hooks;
 mod moment;
 mod relay;
 mod restore;
+mod room;
 mod slots;
 mod spool;
 mod table;
 mod writers;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use self::table::{Job, Table};
 use crate::context::ContextRef;
 use crate::pods::manager::Pods;
 use skiff_base::error::ErrorChain;
+use skiff_base::room::{Chore, Kind};
 use skiff_base::service::Scope;
 use skiff_restic::{Backend, Gateway, Repository};
 use skiff_volume_api::backups::Progress;
@@ -81,6 +84,7 @@ impl Jobs {
             table: Table::default(),
             slots: Slots::default(),
         });
+        skiff_restic::offer_caches(&jobs.ctx.paths.kubelet.join(CACHE_DIR));
         if hooks::are_owed(&jobs.ctx) {
             scope.supervise_with("backup hooks", jobs.clone(), |jobs| Box::pin(hooks::recover(&jobs.ctx)));
         }
@@ -144,13 +148,18 @@ impl Jobs {
         let gateway = self.gateway.as_ref().ok_or(JobError::NoGateway)?;
         Scope::blocking(skiff_restic::find).await.ok_or(JobError::NoRestic)?;
         let run = Run { ctx: &self.ctx, pods: &self.pods, gateway, job, state };
+        room::with_memory(&run, || self.attempt(&run, request)).await
+    }
 
+    async fn attempt(&self, run: &Run<'_>, request: &JobRequest) -> Result<JobState, JobError> {
         match request {
-            JobRequest::Backup(backup) => backup::run(&run, backup, &self.slots).await.map(JobState::BackedUp),
+            JobRequest::Backup(backup) => backup::run(run, backup, &self.slots).await.map(JobState::BackedUp),
             JobRequest::Restore(restore) => {
                 let _slot = run.unless_stopped(self.slots.take_next()).await?;
                 run.report(Progress::default());
-                restore::run(&run, restore).await.map(|()| JobState::Done)
+                // A restore watches its disk itself. With this, an eviction waits until it has removed its draft.
+                let _chore = Chore::begin(Kind::Copy, Path::new(&restore.path));
+                restore::run(run, restore).await.map(|()| JobState::Done)
             }
             JobRequest::Cancel { .. } => Ok(JobState::Done),
         }

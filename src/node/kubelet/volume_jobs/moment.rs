@@ -1,7 +1,7 @@
 //! The ways to a backup of one moment while pods write. None of them uses the network while the pods are frozen.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use super::spool::Spool;
 use super::writers::Writers;
 use super::{Gate, JobError};
 use crate::cgroups::freezer::{self, FreezeError, Frozen};
+use skiff_base::room::{Chore, Kind};
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_pod::qos::QosClass;
@@ -25,6 +26,8 @@ const QUIET_SECONDS: i64 = 60;
 /// Before each further attempt while pods come or go. Together, they outlast the default grace period of a pod.
 const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(2), Duration::from_secs(10), Duration::from_secs(30)];
 const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// An abandoned restic has been killed by then. Until it ends, the erased files that it has open keep their space.
+const RELEASE_TIME: Duration = Duration::from_secs(5);
 
 /// The temporary files of an attempt, beside the volume.
 #[derive(Clone)]
@@ -33,6 +36,7 @@ pub(super) struct Workspace {
     room: Room,
     /// A thread that works in it has this, also after its attempt was dropped.
     turn: Arc<Mutex<()>>,
+    chore: Arc<Chore>,
 }
 
 /// Frozen writers.
@@ -49,16 +53,27 @@ type StagingPass = fn(&mut Staging, &Source, &dyn Fn() -> bool) -> io::Result<()
 
 impl Workspace {
     pub async fn erase(self) {
-        let Self { draft, turn, .. } = self;
+        let Self { draft, room, turn, chore } = self;
         let _turn = turn.lock().await;
-        // After a failure, its record stays and the sweep tries again.
-        let _ = Scope::blocking(move || draft.erase()).await;
+        let was_crowded = Scope::blocking(move || {
+            let was_crowded = room.check_unneeded(draft.dir()).is_err();
+            // After a failure, its record stays and the sweep tries again.
+            let _ = draft.erase();
+            was_crowded
+        });
+
+        // Whoever needs the space waits for the end of the chore.
+        if was_crowded.await || chore.shortage().is_some() {
+            tokio::time::sleep(RELEASE_TIME).await;
+        }
     }
 
     /// Returns when pods or others need the space that it takes.
     async fn crowded(&self) -> Spoiled {
         loop {
-            tokio::time::sleep(SPACE_CHECK_PERIOD).await;
+            if let Ok(shortage) = tokio::time::timeout(SPACE_CHECK_PERIOD, self.chore.stopped()).await {
+                return io::Error::other(shortage).into();
+            }
             let workspace = self.clone();
             if let Err(error) = Scope::blocking(move || workspace.room.check_unneeded(workspace.draft.dir())).await {
                 return error.into();
@@ -168,9 +183,10 @@ impl Backup<'_> {
         let _stop_thread = cancel.clone().drop_guard();
         let turn = workspace.turn.clone().lock_owned().await;
         let source = self.source.clone();
+        let chore = workspace.chore.clone();
         Scope::blocking(move || {
             let _turn = turn;
-            pass(&mut staging, &source, &|| cancel.is_cancelled()).map(|()| staging)
+            pass(&mut staging, &source, &|| cancel.is_cancelled() || chore.shortage().is_some()).map(|()| staging)
         })
         .await
     }
@@ -228,6 +244,7 @@ impl Backup<'_> {
             tokio::select! {
                 () = gate.reached.cancelled() => self.confirm(&freeze),
                 error = spool.failure() => Err(error.into()),
+                why = workspace.crowded() => Err(why),
             }
         };
         // The pods run while restic starts, derives its key and talks to the repository.
@@ -258,7 +275,9 @@ impl Backup<'_> {
         let copies = self.run.ctx.volumes.volume_copies.clone();
         let workspace = Scope::blocking(move || {
             let draft = Draft::for_backup(&path, &state, &copies)?;
-            Ok::<_, io::Error>(Workspace { room: Room::of(draft.dir())?, draft: Arc::new(draft), turn: Arc::default() })
+            let room = Room::beside_old_directories(draft.dir(), &state)?;
+            let chore = Arc::new(Chore::begin(Kind::Staging, Path::new(&path).parent().unwrap_or(Path::new(&path))));
+            Ok::<_, io::Error>(Workspace { room, draft: Arc::new(draft), turn: Arc::default(), chore })
         });
         Ok(notes.workspace.insert(workspace.await?).clone())
     }

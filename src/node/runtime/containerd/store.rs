@@ -66,7 +66,16 @@ impl Store {
 
     /// Lets containerd remove everything that no image refers to. If this fails, the lease expires.
     pub async fn release(self) {
-        let request = in_namespace(api::DeleteRequest { id: self.lease, sync: false });
+        self.end_lease(false).await;
+    }
+
+    /// As [`Self::release`], and returns when containerd has collected all of its garbage.
+    pub(crate) async fn release_and_collect(self) {
+        self.end_lease(true).await;
+    }
+
+    async fn end_lease(self, sync: bool) {
+        let request = in_namespace(api::DeleteRequest { id: self.lease, sync });
         let _ = LeasesClient::new(self.channel).delete(request).await;
     }
 

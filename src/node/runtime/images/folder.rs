@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::context::Context;
+use super::unpacking::Unpacking;
 use super::{archive, lists, naming};
 use crate::containerd::store::{ImageError, Store};
 use skiff_base::error::ErrorChain;
@@ -134,12 +135,13 @@ async fn are_present(ctx: &Context, images: &[String]) -> bool {
 
 async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
     let snapshotter = ctx.snapshotter.as_deref().ok_or_else(|| ImageError::of("the runtime is not containerd"))?;
+    let unpacking = Unpacking::begin(ctx).await;
     let store = Store::leased(ctx.cri.channel(), ctx.now()).await?;
     let importing = async {
         let mut names = Vec::new();
-        for (name, target) in archive::load(&store, path).await? {
+        for (name, target) in unpacking.step(archive::load(&store, path)).await? {
             tracing::info!(image = %name, "unpacking an imported image");
-            if !target.is_native() || !store.unpack(&ctx.cri, &target, snapshotter).await? {
+            if !target.is_native() || !unpacking.step(store.unpack(&ctx.cri, &target, snapshotter)).await? {
                 tracing::warn!("skipping {name} in {}: it is built for another platform", path.display());
                 continue;
             }
@@ -153,5 +155,6 @@ async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
     };
     let imported = importing.await;
     store.release().await;
+    unpacking.end(ctx).await;
     imported
 }

@@ -24,7 +24,8 @@ pub async fn pull_all(ctx: &Context, dir: &Path) -> bool {
                 continue;
             }
             tracing::info!(image, "pulling an image of {}", path.display());
-            if let Err(error) = pull::pull_with(ctx, image, &[], &PodSandboxConfig::default()).await {
+            let pulled = pull::pull_giving_way(ctx, image, &[], &PodSandboxConfig::default()).await;
+            if let Err(error) = pulled.unwrap_or_else(|shortage| Err(shortage.to_string())) {
                 tracing::warn!("{}: line {line}: cannot pull {image}: {error}; retrying", path.display());
                 is_done = false;
             }

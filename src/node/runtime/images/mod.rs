@@ -12,3 +12,4 @@ pub mod providers;
 pub mod pull;
 pub mod records;
 pub mod reference;
+mod unpacking;

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::context::Context;
 use super::naming;
 use super::reference::Reference;
+use super::unpacking::Unpacking;
 use crate::containerd::oci::Descriptor;
 use crate::containerd::store::{self, Chunks, ImageError, Store};
 use skiff_client::identity::is_absent_since_restore;
@@ -50,15 +51,25 @@ pub async fn fetch(ctx: &Context, image: &str) -> Option<Image> {
     loop {
         let (index, blobs) = first_offer(&peers, name).await?;
         let peer = peers.swap_remove(index);
+        let unpacking = Unpacking::begin(ctx).await;
         let store = Store::leased(ctx.cri.channel(), ctx.now()).await.ok()?;
-        let copied = peer.copy(ctx, &store, name, &blobs, snapshotter).await;
+        let copied = match unpacking.step(peer.copy(ctx, &store, name, &blobs, snapshotter)).await {
+            Ok(target) => naming::publish(ctx, &store, name, target).await,
+            Err(error) => Err(error),
+        };
         store.release().await;
+        let has_given_way = unpacking.end(ctx).await;
+
         match copied {
             Ok(copied) => {
                 tracing::info!(image, node = peer.node, "copied an image from another node");
                 return Some(copied);
             }
             Err(error) => tracing::warn!(image, node = peer.node, %error, "cannot copy an image from another node"),
+        }
+        // The image of another node is no smaller.
+        if has_given_way {
+            return None;
         }
     }
 }
@@ -115,14 +126,15 @@ async fn first_offer(peers: &[Peer], name: &Reference) -> Option<(usize, Vec<Des
 }
 
 impl Peer {
-    async fn copy(
+    /// Returns the blob that stands for the unpacked image.
+    async fn copy<'a>(
         &self,
         ctx: &Context,
         store: &Store,
         name: &Reference,
-        blobs: &[Descriptor],
+        blobs: &'a [Descriptor],
         snapshotter: &str,
-    ) -> Result<Image, ImageError> {
+    ) -> Result<&'a Descriptor, ImageError> {
         for blob in blobs {
             if store.retain(&blob.digest).await? {
                 continue;
@@ -138,9 +150,7 @@ impl Peer {
             }
         }
         match blobs.first() {
-            Some(target) if store.unpack(&ctx.cri, target, snapshotter).await? => {
-                naming::publish(ctx, store, name, target).await
-            }
+            Some(target) if store.unpack(&ctx.cri, target, snapshotter).await? => Ok(target),
             _ => Err(ImageError::of("the image is built for another platform")),
         }
     }

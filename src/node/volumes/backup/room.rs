@@ -1,12 +1,17 @@
-//! The share of a disk that the temporary files of a backup may take: half of what is free above the eviction threshold.
+//! The share of a disk that the temporary files of a backup may take: half of what is free above its reserve.
+//!
+//! The reserve keeps pods from being evicted, and old directories from being erased.
 
 use std::io;
+use std::path::Path;
 
 use crate::disk::{Disk, Size};
+use crate::{copies, old_directories};
 use skiff_base::beneath::Dir;
+use skiff_base::room::disk_floor;
 
-/// The default of `nodefs.available` and `nodefs.inodesFree`.
-const EVICTION_PERCENT: u64 = 5;
+/// What is left free if possible on a disk for which no pod is evicted.
+const SPARED_PERCENT: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
@@ -16,8 +21,18 @@ pub struct Room {
 }
 
 impl Room {
+    /// Without regard to old directories.
     pub fn of(dir: &Dir) -> io::Result<Self> {
-        Ok(Self::on(&disk_of(dir)?))
+        let disk = disk_of(dir)?;
+        Ok(Self::on(&disk, reserve_of_pods(dir, &disk)))
+    }
+
+    /// `state` is the kubelet's directory, which has the records of the old directories.
+    pub fn beside_old_directories(dir: &Dir, state: &Path) -> io::Result<Self> {
+        let disk = disk_of(dir)?;
+        let of_pods = reserve_of_pods(dir, &disk);
+        let of_old = old_directories::reserve_on(state, &dir.handle(), &disk)?;
+        Ok(Self::on(&disk, Size { bytes: of_pods.bytes.max(of_old.bytes), inodes: of_pods.inodes.max(of_old.inodes) }))
     }
 
     /// Fails unless one more file or `bytes` more fit. What others have written since counts too.
@@ -30,9 +45,12 @@ impl Room {
         self.verdict(self.is_unneeded(&disk_of(dir)?))
     }
 
-    fn on(disk: &Disk) -> Self {
+    fn on(disk: &Disk, reserve: Size) -> Self {
         let free = free_on(disk);
-        let size = Size { bytes: share(free.bytes, disk.capacity_bytes), inodes: share(free.inodes, disk.inodes) };
+        let size = Size {
+            bytes: share(free.bytes, reserve.bytes, disk.capacity_bytes),
+            inodes: share(free.inodes, reserve.inodes, disk.inodes),
+        };
         Self { size, free }
     }
 
@@ -72,9 +90,17 @@ fn free_on(disk: &Disk) -> Size {
     Size { bytes: disk.available_bytes, inodes: if disk.inodes == 0 { u64::MAX } else { disk.inodes_free } }
 }
 
-/// A disk that is below the threshold already is one for which no pod is evicted, or it is too late to prevent that.
-fn share(free: u64, capacity: u64) -> u64 {
-    free.checked_sub(capacity / 100 * EVICTION_PERCENT).unwrap_or(free) / 2
+fn reserve_of_pods(dir: &Dir, disk: &Disk) -> Size {
+    let dir = dir.handle();
+    if disk_floor(&dir).is_some() { copies::reserve_on(&dir, disk) } else { Size::default() }
+}
+
+/// Without a reserve, a disk that is nearly full already still has room: nothing is lost there.
+fn share(free: u64, reserve: u64, capacity: u64) -> u64 {
+    match reserve {
+        0 => free.checked_sub(capacity / 100 * SPARED_PERCENT).unwrap_or(free) / 2,
+        _ => free.saturating_sub(reserve) / 2,
+    }
 }
 
 #[cfg(test)]
@@ -87,7 +113,7 @@ mod tests {
 
     #[test]
     fn half_of_the_space_above_the_eviction_threshold_is_used_and_given_up_before_that() {
-        let room = Room::on(&disk(450, 250));
+        let room = Room::on(&disk(450, 250), Size { bytes: 50, inodes: 50 });
         assert_eq!(room.size, Size { bytes: 200, inodes: 100 });
 
         assert!(room.admits(&disk(300, 250), 50) && !room.admits(&disk(300, 250), 51));
@@ -96,8 +122,10 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_below_the_threshold_or_without_a_count_of_inodes_has_room_too() {
+    fn a_nearly_full_disk_has_room_only_if_nothing_depends_on_it() {
         let full = Disk { inodes: 0, ..disk(40, 0) };
-        assert!(Room::on(&full).admits(&full, 20) && !Room::on(&full).admits(&full, 21));
+        let room = Room::on(&full, Size::default());
+        assert!(room.admits(&full, 20) && !room.admits(&full, 21));
+        assert!(!Room::on(&full, Size { bytes: 50, inodes: 0 }).admits(&full, 1));
     }
 }

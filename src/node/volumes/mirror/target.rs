@@ -13,15 +13,17 @@ use prost::Message;
 use rustix::fs::{FallocateFlags, FileType, fallocate};
 use rustix::io::Errno;
 
-use super::MirrorError;
 use super::change::{BLOCK_BYTES, Change, Kind, Summary, as_path};
 use super::verify::{Patch, Patches, Verifier};
+use super::{MirrorError, Mirrors};
 use crate::attributes::Inode;
+use crate::copies::check_not_stopped;
 use crate::copy::{DEPTH_MAX, FileId, create_node};
 use crate::old_directories::make_room;
 use crate::omissions::Omissions;
 use crate::volume_dir::if_exists;
 use skiff_base::beneath::Dir;
+use skiff_base::room::{self, Chore};
 use skiff_volume_api::mirror::Position;
 
 const CHANGE_BYTES_MAX: usize = 1 << 20;
@@ -43,6 +45,7 @@ pub struct Target {
     refused: Omissions,
     /// The summary of the source, while the draft is read for the comparison with it.
     expected: Option<Summary>,
+    chore: Chore,
 }
 
 struct OpenFile {
@@ -51,9 +54,17 @@ struct OpenFile {
     patch: Option<Patch>,
 }
 
+impl Mirrors {
+    /// Ends the streams whose space pods need, as a restart would. Their drafts are then left to the sweep.
+    pub(crate) fn end_stopped(&self) {
+        self.targets.lock().retain(|_, stream| stream.end.chore.shortage().is_none());
+    }
+}
+
 impl Target {
     pub fn new(draft: Dir, next: Position, state: &Path) -> Self {
         Self {
+            chore: Chore::begin(room::Kind::Copy, &draft.handle()),
             draft,
             next,
             verified: None,
@@ -91,6 +102,7 @@ impl Target {
 
     /// After an error, the draft is in an unknown state.
     pub fn apply(&mut self, mut batch: &[u8]) -> io::Result<()> {
+        check_not_stopped(&self.chore)?;
         make_room(&self.state, &self.draft, batch.len() as u64)?;
         while !batch.is_empty() {
             if prost::decode_length_delimiter(batch).map_err(io::Error::other)? > CHANGE_BYTES_MAX {

@@ -38,7 +38,7 @@ pub(super) struct Resident {
     pub uid: String,
     /// The directory of its memory cgroup.
     pub dir: Option<PathBuf>,
-    /// The directories of its `emptyDir` volumes in memory.
+    /// The directories of its `emptyDir` volumes in memory, and of its `/dev/shm`.
     pub volumes: Vec<PathBuf>,
     pub priority: i64,
     pub requested_bytes: u64,

@@ -14,6 +14,7 @@ use super::{evict, pods_dir, residents};
 use crate::context::{Context, ContextRef};
 use crate::evict::signals::{MEMORY, Shared};
 use crate::pods::manager::Pods;
+use skiff_base::room;
 use skiff_base::service::Scope;
 
 /// Changes of pods come in bursts.
@@ -54,12 +55,18 @@ async fn send_orders(ctx: &Context, pods: &Pods, hard_bytes: u64, mut input: Chi
     let mut sent = None;
     loop {
         let starts_changed = ctx.pace.changed();
+        let chores_changed = room::changed();
         let thresholds = Thresholds {
             hard_bytes,
             code_bytes: ctx.config.reserved.code_bytes,
             borrowed_bytes: ctx.pace.transient_bytes(),
         };
-        let orders = Orders { thresholds, pods_dir: pods_dir(ctx), residents: residents(ctx, &pods.residents()) };
+        let orders = Orders {
+            thresholds,
+            pods_dir: pods_dir(ctx),
+            residents: residents(ctx, pods, &pods.residents()),
+            chores: room::memory_users(),
+        };
         if sent.as_ref() != Some(&orders) {
             let mut line = serde_json::to_vec(&orders)?;
             line.push(b'\n');
@@ -71,6 +78,7 @@ async fn send_orders(ctx: &Context, pods: &Pods, hard_bytes: u64, mut input: Chi
         tokio::select! {
             () = pods.residents_changed.notified() => (),
             () = starts_changed => (),
+            () = chores_changed => (),
         }
     }
 }
@@ -84,6 +92,7 @@ async fn follow_reports(ctx: &Context, pods: &Pods, output: ChildStdout) -> io::
                 ctx.pressures.note_of(&[Shared::Memory], [Shared::Memory], ctx.clock.elapsed());
                 crate::evict::announce(ctx, Shared::Memory);
             }
+            Report::Crowded => room::stop_for_memory(),
             Report::Hindered(why) => tracing::info!("the memory watchdog may come too late: {why}"),
             Report::Failed(why) => return Err(io::Error::other(why)),
         }

@@ -20,7 +20,7 @@ use self::victim::Victim;
 use super::rank::{self, Candidate, Storage};
 use super::signals::{MEMORY, Observed, Shared, Threshold, ThresholdValue};
 use super::thresholds::{Met, Reading, Tracker};
-use super::{LOOK_PERIOD, announce, empty_dir_of, evict_candidate, worst};
+use super::{LOOK_PERIOD, announce, empty_dir_of, evict_candidate, own_work, worst};
 use crate::context::Context;
 use crate::node::facts::meminfo;
 use crate::pods::manager::Pods;
@@ -45,6 +45,7 @@ pub(super) async fn run(ctx: &Context, pods: &Pods) {
     let mut settled_at = Duration::ZERO;
     loop {
         tokio::time::sleep(LOOK_PERIOD).await;
+        own_work::clear_memory(ctx, pods).await;
         let is_settled = ctx.clock.elapsed() >= settled_at;
         let met = observe();
         ctx.config.problems.set(pace::REASON, ctx.pace.has_refused_pods().then(|| pace::PROBLEM.to_owned()));
@@ -53,9 +54,11 @@ pub(super) async fn run(ctx: &Context, pods: &Pods) {
         }
         announce(ctx, Shared::Memory);
 
+        // Such work may have taken the memory just now.
+        own_work::clear_memory(ctx, pods).await;
         let mut all = pods.residents();
         all.retain(|(pod, _)| !ctx.pace.holds_back(pod));
-        let residents = residents(ctx, &all);
+        let residents = residents(ctx, pods, &all);
         let measured = victim::measure(&residents);
 
         // The watchdog or the kernel may have killed the greedy pod while the others were measured.
@@ -69,7 +72,7 @@ pub(super) async fn run(ctx: &Context, pods: &Pods) {
 /// What is left until the machine is full, or until the pods have all that is not reserved.
 fn reading(ctx: &Context, pods: &Pods) -> Option<Reading> {
     let of_machine = meminfo("MemAvailable").map(|kib| kib * 1024 + ctx.pace.transient_bytes());
-    let room = pods_dir(ctx).and_then(|dir| victim::room_of(&dir, &residents(ctx, &pods.residents())));
+    let room = pods_dir(ctx).and_then(|dir| victim::room_of(&dir, &residents(ctx, pods, &pods.residents())));
     let of_pods = room.map(|room| room.available_bytes.saturating_add(ctx.config.reserved.code_bytes));
 
     let available = of_machine.into_iter().chain(of_pods).min()?;
@@ -136,13 +139,21 @@ fn volumes_in_memory(ctx: &Context, pod: &NodePod) -> Vec<PathBuf> {
     in_memory.map(|volume| empty_dir_of(ctx, pod, &volume.name)).collect()
 }
 
-fn residents(ctx: &Context, pods: &[(Arc<NodePod>, bool)]) -> Vec<Resident> {
-    let mut residents = Vec::with_capacity(pods.len());
-    for (pod, is_evicted) in pods {
+/// Where skiff's containerd mounts the `/dev/shm` of the pod's sandbox.
+fn shared_memory(ctx: &Context, pods: &Pods, pod: &NodePod) -> Option<PathBuf> {
+    let (_, seen) = pods.find(pod.namespace(), pod.name()).filter(|(found, _)| found.uid() == pod.uid())?;
+    let sandboxes = ctx.paths.run.join("containerd/io.containerd.grpc.v1.cri/sandboxes");
+    // A pod with the host's IPC has no such directory.
+    Some(sandboxes.join(&seen.sandboxes.first().filter(|sandbox| sandbox.is_ready)?.id).join("shm"))
+}
+
+fn residents(ctx: &Context, pods: &Pods, chosen: &[(Arc<NodePod>, bool)]) -> Vec<Resident> {
+    let mut residents = Vec::with_capacity(chosen.len());
+    for (pod, is_evicted) in chosen {
         residents.push(Resident {
             uid: pod.uid().to_owned(),
             dir: dir_of(ctx, pod),
-            volumes: volumes_in_memory(ctx, pod),
+            volumes: volumes_in_memory(ctx, pod).into_iter().chain(shared_memory(ctx, pods, pod)).collect(),
             priority: pod.priority(),
             requested_bytes: rank::requested(pod, Shared::Memory),
             is_evicted: *is_evicted,

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::mman::{MlockAllFlags, mlockall};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getppid};
 use serde::{Deserialize, Serialize};
 
 use super::choice::{Alarm, Judge, Resident, Shortage, Stall, StallMeter, Suspects, Thresholds, Verdict};
@@ -21,7 +23,9 @@ use super::release::release_memory;
 use super::triggers::{CGROUP_PRESSURE, MACHINE_PRESSURE, Trigger, total_stall};
 use super::victim::{Victim, measure, room_of};
 use crate::cgroups::tree::{kill_all_in, processes_in};
+use crate::evict::own_work::SETTLE;
 use crate::node::facts::meminfo;
+use skiff_base::process_stat::ProcessStat;
 
 /// The name by which the executable is called.
 pub(super) const PROGRAM: &str = "skiff-watchdog";
@@ -41,11 +45,15 @@ pub(super) struct Orders {
     /// The memory cgroup of all pods.
     pub pods_dir: Option<PathBuf>,
     pub residents: Vec<Resident>,
+    /// skiff's own work, each with its process if it has one.
+    pub chores: Vec<Option<i32>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Report {
     Killed(Victim),
+    /// skiff's own work has to stop, or a pod is killed next.
+    Crowded,
     /// The watchdog works, but lacks something.
     Hindered(String),
     Failed(String),
@@ -56,6 +64,8 @@ struct Watchdog {
     judge: Judge,
     stalls: Stalls,
     next_runaway_look: Duration,
+    /// When skiff's own work was last told to stop.
+    crowded_at: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -97,8 +107,13 @@ fn run() -> io::Result<()> {
     if let Err(error) = lock_memory() {
         send(&mut output, &Report::Hindered(format!("its memory cannot be locked: {error}")));
     }
-    let mut watchdog =
-        Watchdog { orders, judge: Judge::default(), stalls: Stalls::default(), next_runaway_look: Duration::ZERO };
+    let mut watchdog = Watchdog {
+        orders,
+        judge: Judge::default(),
+        stalls: Stalls::default(),
+        next_runaway_look: Duration::ZERO,
+        crowded_at: None,
+    };
     watchdog.rehearse(input.get_ref())?;
     drop(unmapped);
 
@@ -139,6 +154,10 @@ impl Watchdog {
         };
 
         let index = match self.judge.decide(shortage, suspects, &pods, now) {
+            Verdict::Evict(_) if self.orders.stop_chores(&mut self.crowded_at, output, now) => {
+                self.stalls = Stalls::default();
+                return;
+            }
             // Before the kill, so that the pod's worker knows the reason when it sees the exits.
             Verdict::Evict(index) => {
                 send(output, &Report::Killed(Victim::of(&pods[index], shortage)));
@@ -173,7 +192,10 @@ impl Watchdog {
             is_evicted: true,
         };
         let residents = vec![Resident { is_evicted: false, ..all_pods.clone() }, all_pods];
-        let line = serde_json::to_string(&Orders { thresholds: self.orders.thresholds, pods_dir, residents })? + "\n";
+        // skiff is not its own child, and so is not killed.
+        let chores = vec![Some(getppid().as_raw())];
+        let line =
+            serde_json::to_string(&Orders { thresholds: self.orders.thresholds, pods_dir, residents, chores })? + "\n";
         let orders = receive(&mut line.as_bytes())?.ok_or(io::ErrorKind::InvalidData)?;
 
         std::hint::black_box(orders.alarm(&mut Stalls::default(), Duration::ZERO));
@@ -185,6 +207,7 @@ impl Watchdog {
 
         let mut nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         send(&mut nowhere, &Report::Killed(Victim::of(&pods[0], shortage)));
+        orders.kill_chores(&mut nowhere);
         kill_all_in(Path::new("/dev/null"));
         release_memory(std::process::id().cast_signed());
         Ok(())
@@ -192,6 +215,44 @@ impl Watchdog {
 }
 
 impl Orders {
+    /// Returns whether pods are spared for now, because skiff's own work is giving back its memory.
+    fn stop_chores(&self, crowded_at: &mut Option<Duration>, output: &mut File, now: Duration) -> bool {
+        let since = crowded_at.map(|at| now.saturating_sub(at));
+        // A killed process gives back its memory at once, the runtime does not.
+        let pause = if self.chores.contains(&None) { SETTLE } else { 2 * LOOK_PERIOD };
+        if since.is_some_and(|since| since < pause) {
+            return true;
+        }
+
+        // That work is outside of the pods' cgroup.
+        let Thresholds { hard_bytes, code_bytes, .. } = self.thresholds;
+        let helps = meminfo("MemAvailable").is_some_and(|kib| kib * 1024 < hard_bytes.saturating_add(code_bytes));
+        if self.chores.is_empty() || !helps {
+            return false;
+        }
+        self.kill_chores(output);
+
+        // A stalled skiff cannot stop an image, and must not hold up a kill again and again.
+        let is_first = since.is_none_or(|since| since >= ALERT_TIME);
+        if is_first {
+            *crowded_at = Some(now);
+        }
+        is_first
+    }
+
+    fn kill_chores(&self, output: &mut File) {
+        send(output, &Report::Crowded);
+        for &pid in self.chores.iter().flatten() {
+            // The orders may be older than the end of the process, and its ID be that of another one.
+            let stat = ProcessStat::read(&Path::new("/proc").join(pid.to_string()));
+            if stat.is_ok_and(|stat| stat.parent == getppid().as_raw())
+                && kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok()
+            {
+                release_memory(pid);
+            }
+        }
+    }
+
     fn alarm(&self, stalls: &mut Stalls, now: Duration) -> Option<Alarm> {
         let available_bytes = meminfo("MemAvailable").map(|kib| kib * 1024);
         let stall = read_stall(Path::new(MACHINE_PRESSURE), &mut stalls.machine, now);
