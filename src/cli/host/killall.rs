@@ -11,6 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ipnet::IpNet;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -29,8 +30,8 @@ use skiff_base::hex::hex;
 use skiff_config::DATA_DIR;
 use skiff_config::host::{Locations, PROCESS_LOCK, belongs_to_k3s};
 use skiff_cri::paths::{Paths, embedded_runtimes, find_program};
-use skiff_network::KernelNames;
-use skiff_network::netlink::{NetlinkError, with_netlink};
+use skiff_network::netlink::{Links, NetlinkError, with_netlink};
+use skiff_network::{KernelNames, cleanup};
 
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// Where the host's containerd and the embedded one keep the results of CNI plugins.
@@ -220,10 +221,11 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
         let _ = fs::remove_file(file);
     }
 
-    if let Err(error) = remove_links_and_routes(&names, data_dir) {
+    // First, so that no rule translates a connection again after it is deleted.
+    remove_tables(&names, data_dir);
+    if let Err(error) = remove_network(&names, data_dir) {
         say(format!("warning: {}; the next boot removes the pod network", ErrorChain(&*error)));
     }
-    remove_tables(&names, data_dir);
     remove_cni_results(&names.bridge);
     if !is_cgroup_shared(&paths) {
         init.stop_slice(&paths.cgroup);
@@ -307,26 +309,36 @@ fn unmount_below(dirs: &[&Path]) -> Result<()> {
     Ok(())
 }
 
-fn remove_links_and_routes(names: &KernelNames, data_dir: &Path) -> Result<()> {
+fn remove_network(names: &KernelNames, data_dir: &Path) -> Result<()> {
     // Unreadable allocations must not keep the bridge. The next boot removes those links.
     let egress_links = skiff_network::cni::egress_links(&data_dir.join("agent/network")).unwrap_or_default();
     let removal = with_netlink(|links| async move {
-        for name in &egress_links {
+        let before = pod_networks(&links, names).await?;
+        for name in egress_links.iter().chain(names.tunnels.all()).chain([&names.bridge]) {
             links.remove(name).await?;
         }
-        for name in names.tunnels.all().chain([&names.bridge]) {
-            links.remove(name).await?;
+        if !neighbours::has_other_instance(&names.bridge) {
+            skiff_network::lb::remove_leftovers(&links).await?;
+            for known in links.routes().await?.iter().filter(|known| known.is_ours) {
+                links.remove_route(&known.route).await?;
+            }
         }
-        if neighbours::has_other_instance(&names.bridge) {
-            return Ok(());
-        }
-        skiff_network::lb::remove_leftovers(&links).await?;
-        for known in links.routes().await?.iter().filter(|known| known.is_ours) {
-            links.remove_route(&known.route).await?;
-        }
-        Ok::<_, NetlinkError>(())
+        Ok::<Vec<IpNet>, NetlinkError>(before.difference(&pod_networks(&links, names).await?).copied().collect())
     });
-    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(removal)?)
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let removed = runtime.block_on(removal)?;
+    runtime.block_on(cleanup::claim_loopback_addresses(&Paths::of(data_dir).run, &[]))?;
+    // A client that keeps sending to a host port or node port would never reach the next program with that port.
+    cleanup::forget_networks(&removed).context("cannot delete the tracked connections of pods")
+}
+
+/// The networks of the node's bridge, and those of all routes to the pods of other nodes.
+async fn pod_networks(links: &Links, names: &KernelNames) -> Result<BTreeSet<IpNet>, NetlinkError> {
+    let bridge = links.index(&names.bridge).await?;
+    let local = links.addresses().await?.into_iter().filter(|own| Some(own.link) == bridge);
+    let remote = links.routes().await?.into_iter().filter(|known| known.is_ours);
+    Ok(local.map(|own| own.network.trunc()).chain(remote.map(|known| known.route.to)).collect())
 }
 
 fn remove_tables(names: &KernelNames, data_dir: &Path) {

@@ -42,7 +42,8 @@ pub async fn set_up(network: &Network, dns: &ClusterDns, service_cidrs: &[IpNet]
     let bridge = with_netlink(|links| async move {
         // First, since the routes to Services go with their source address.
         if let Some(bridge) = links.index(&network.bridge).await? {
-            links.remove_addresses(bridge, |address| is_former_gateway(address, &network.subnets)).await?;
+            let is_stale = |address| is_former_gateway(address, &network.subnets) || is_former_dns(address, dns);
+            links.remove_addresses(bridge, is_stale).await?;
         }
         let bridge = cni::ensure_bridge(&links, network).await?;
         links.configure_bridge(bridge, &network.bridge).await?;
@@ -64,6 +65,11 @@ pub async fn set_up(network: &Network, dns: &ClusterDns, service_cidrs: &[IpNet]
 /// Such an address would hide the pods of the node that has its range now.
 fn is_former_gateway(address: IpNet, subnets: &[IpNet]) -> bool {
     address.addr() == gateway(&address) && subnets.iter().all(|subnet| subnet.trunc() != address.trunc())
+}
+
+/// The bridge has no other single addresses. The node would go on taking the packets for it.
+fn is_former_dns(address: IpNet, dns: &ClusterDns) -> bool {
+    address.prefix_len() == address.max_prefix_len() && !dns.ips.contains(&address.addr())
 }
 
 /// Configures the kernel for an external CNI plugin. The DNS addresses go on the loopback interface, where every pod

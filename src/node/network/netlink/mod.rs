@@ -191,8 +191,12 @@ impl Links {
     /// Renames the link `from`, and adds the addresses and a default route through each network's gateway.
     pub async fn configure(&self, from: &str, name: &str, addresses: &[IpNet]) -> Result<(), NetlinkError> {
         let index = self.must_have(from).await?;
-        let renamed = LinkUnspec::new_with_index(index).name(name.to_owned()).up().build();
-        self.set(renamed, || format!("name link {name}")).await?;
+        let mut renamed = LinkUnspec::new_with_index(index).name(name.to_owned()).up();
+        // The node and the other pods keep their neighbour entries for an address that a new sandbox takes over.
+        if let Some(address) = addresses.iter().min() {
+            renamed = renamed.address(Mac::derived_from(&address.addr().to_string()).0.to_vec());
+        }
+        self.set(renamed.build(), || format!("name link {name}")).await?;
         if addresses.iter().any(|address| address.addr().is_ipv6()) {
             // Some hosts disable IPv6 on new links. Without IPv6 in the kernel, adding the address fails below.
             let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "0");
@@ -251,6 +255,14 @@ impl Links {
 
     pub async fn up(&self, link: u32, name: &str) -> Result<(), NetlinkError> {
         self.set(LinkUnspec::new_with_index(link).up().build(), || format!("bring up link {name}")).await
+    }
+
+    /// Whether the bridge exists and has a port.
+    pub(crate) async fn has_ports(&self, bridge: &str) -> Result<bool, NetlinkError> {
+        let Some(index) = self.index(bridge).await? else { return Ok(false) };
+        let links: Vec<LinkMessage> =
+            self.0.link().get().execute().try_collect().await.map_err(NetlinkError::change("list links"))?;
+        Ok(links.iter().any(|link| link.attributes.contains(&LinkAttribute::Controller(index))))
     }
 
     /// Deletes a link if it exists.

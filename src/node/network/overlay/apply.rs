@@ -127,6 +127,8 @@ impl Kernel {
         }
         // A single node needs neither a tunnel nor kernel support for it.
         if plan.routes.is_empty() && links.index(name).await?.is_none() {
+            // The routes of `host-gw` belong to no link that would have taken them along.
+            self.route(links, None, plan, tunnel.cidrs).await?;
             return Ok(Vec::new());
         }
         let link = vxlan::prepare(links, name, self.mac, tunnel).await?;

@@ -274,7 +274,7 @@ impl Overlay {
         let own = LocalNode {
             name: self.config.node.clone(),
             pod_cidrs: self.pods.cidrs().to_vec(),
-            endpoints: underlay.endpoints,
+            endpoints: underlay.endpoints.clone(),
             backend: self.config.backend,
         };
         let tunnel = Tunnel { cidrs: &own.pod_cidrs, mtu, machine: main, now_secs: self.cache.now().as_secs() };
@@ -285,7 +285,13 @@ impl Overlay {
         problems.extend(self.kernel.apply(&plan, tunnel).await?);
         let targets = check::targets(&own.name, peers.into_iter());
         self.targets.send_if_modified(|known| std::mem::replace(known, targets) != *known);
-        self.publish(&own.endpoints, identity).await
+        self.publish(&own.endpoints, identity).await?;
+
+        // Last, so that small packets pass. A single node sends none through the tunnel.
+        if !plan.routes.is_empty() {
+            underlay.check_mtu(self.config.backend)?;
+        }
+        Ok(())
     }
 
     /// Publishes this node's annotations for its peers.

@@ -7,6 +7,8 @@ use super::backend::Backend;
 use crate::netlink::{NetlinkError, OwnAddress, with_netlink};
 
 pub const ETHERNET_MTU: u32 = 1500;
+/// The kernel turns IPv6 off on a link with a smaller MTU.
+const IPV6_MTU_MIN: u32 = 1280;
 
 /// How this machine reaches the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +17,7 @@ pub struct Underlay {
     pub endpoints: Vec<IpAddr>,
     /// The MTU between nodes.
     mtu: u32,
+    has_ipv6_pods: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +26,12 @@ pub enum UnderlayError {
     NoInterface(String),
     #[error("--flannel-iface {0}: the interface has no address that other machines can reach; `ip address` lists them")]
     NoAddress(String),
+    #[error(
+        "large packets to other nodes are lost: the interface to them has an MTU of {mtu}, and IPv6 in VXLAN over IPv6 \
+         needs {needed}. Raise the MTU, connect all nodes over IPv4 with --flannel-iface or --node-ip, or start all \
+         servers with --flannel-backend=wireguard-native"
+    )]
+    MtuTooSmall { mtu: u32, needed: u32 },
     #[error(transparent)]
     Netlink(#[from] NetlinkError),
 }
@@ -38,7 +47,8 @@ impl Underlay {
 
         let overhead = endpoints.first().map_or(0, |main| config.backend.overhead(*main));
         let assumed = pod_mtu.map_or(ETHERNET_MTU, |mtu| ETHERNET_MTU.min(mtu.saturating_add(overhead)));
-        Ok(Self { endpoints, mtu: mtu.unwrap_or(assumed) })
+        let has_ipv6_pods = config.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
+        Ok(Self { endpoints, mtu: mtu.unwrap_or(assumed), has_ipv6_pods })
     }
 
     /// The endpoints, and the MTU if an interface has them.
@@ -72,10 +82,20 @@ impl Underlay {
         .await
     }
 
-    /// The MTU of pods.
+    /// The MTU of pods. If IPv6 needs more than fits, the kernel sends the tunnel's largest packets in two fragments.
     pub fn pod_mtu(&self, backend: Backend) -> u32 {
         let overhead = self.endpoints.first().map_or(0, |main| backend.overhead(*main));
-        self.mtu.saturating_sub(overhead)
+        let fitting = self.mtu.saturating_sub(overhead);
+        if self.has_ipv6_pods { fitting.max(IPV6_MTU_MIN) } else { fitting }
+    }
+
+    /// Fails if packets of the pods' MTU cannot reach other nodes: the kernel does not fragment VXLAN over IPv6.
+    pub fn check_mtu(&self, backend: Backend) -> Result<(), UnderlayError> {
+        let Some(main) = self.endpoints.first().filter(|main| main.is_ipv6() && backend == Backend::Vxlan) else {
+            return Ok(());
+        };
+        let needed = self.pod_mtu(backend) + backend.overhead(*main);
+        if self.mtu < needed { Err(UnderlayError::MtuTooSmall { mtu: self.mtu, needed }) } else { Ok(()) }
     }
 }
 
@@ -108,9 +128,24 @@ mod tests {
 
     #[test]
     fn pod_mtu_excludes_the_backends_overhead() {
-        let over = |ip: &str| Underlay { endpoints: vec![ip.parse().unwrap()], mtu: 1500 };
+        let over = |ip: &str| Underlay { endpoints: vec![ip.parse().unwrap()], mtu: 1500, has_ipv6_pods: true };
         assert_eq!(over("192.0.2.1").pod_mtu(Backend::Vxlan), 1450);
         assert_eq!(over("2001:db8::1").pod_mtu(Backend::Vxlan), 1430);
         assert_eq!(over("192.0.2.1").pod_mtu(Backend::HostGw), 1500);
+    }
+
+    #[test]
+    fn pods_with_ipv6_get_its_minimum_also_on_a_narrow_link() {
+        let over =
+            |ip: &str, has_ipv6_pods| Underlay { endpoints: vec![ip.parse().unwrap()], mtu: 1280, has_ipv6_pods };
+        assert_eq!(over("192.0.2.1", false).pod_mtu(Backend::Vxlan), 1230);
+        assert_eq!(over("192.0.2.1", true).pod_mtu(Backend::Vxlan), 1280);
+        assert_eq!(over("2001:db8::1", true).pod_mtu(Backend::Wireguard), 1280);
+
+        assert!(over("192.0.2.1", true).check_mtu(Backend::Vxlan).is_ok());
+        assert!(over("2001:db8::1", true).check_mtu(Backend::Wireguard).is_ok());
+        assert!(over("2001:db8::1", false).check_mtu(Backend::Vxlan).is_ok());
+        let refusal = over("2001:db8::1", true).check_mtu(Backend::Vxlan);
+        assert!(matches!(refusal, Err(UnderlayError::MtuTooSmall { mtu: 1280, needed: 1350 })));
     }
 }

@@ -179,7 +179,11 @@ fn service_port(
         let is_chosen = || cluster.contains(&it.endpoint) || local.contains(&it.endpoint);
         protocol == Protocol::Udp && it.serving && (it.ready || it.terminating || is_chosen())
     };
-    let serving = candidates.iter().filter(keeps_flows).map(|candidate| candidate.endpoint).collect();
+    let mut serving: Vec<Endpoint> = candidates.iter().filter(keeps_flows).map(|it| it.endpoint).collect();
+    if serving.is_empty() && protocol == Protocol::Udp {
+        // A flow has nowhere else to go, and a pod that is still listed may become ready again.
+        serving.extend(candidates.iter().map(|candidate| candidate.endpoint));
+    }
 
     Some(ServicePort {
         service: format!("{}/{}", service.namespace(), service.name()),

@@ -140,6 +140,7 @@ fn existing_udp_flows_may_stay_at_draining_endpoints() {
     assert_eq!(endpoints(json!({}), &all).serving, []);
     let port = json!([{"name": "http", "port": 80, "protocol": "UDP"}]);
     assert_eq!(endpoints(json!({"ports": port}), &all).serving.len(), 2);
+    assert_eq!(endpoints(json!({"ports": port}), &all[2..]).serving.len(), 1, "the last one may recover");
 }
 
 #[test]

@@ -218,6 +218,9 @@ impl FamilyRules {
 
         let mut served = conntrack::served(&self.builder.model);
         served.add_node_ips(self.builder.node_ips().iter().copied().chain([self.node.ip]));
+        if self.node.proxies_services && self.node.bridge.is_some() {
+            served.set_ranges(self.node.service_cidr, self.node.cluster_cidr);
+        }
         if let Some(ip) = self.node.cluster_dns.filter(|_| self.node.bridge.is_some()) {
             served.add_dns(ip);
         }

@@ -159,7 +159,8 @@ pub struct Endpoints {
     /// Endpoints on this node. Not always a subset of `cluster`: if all are terminating, they still serve local
     /// traffic.
     pub local: Vec<Endpoint>,
-    /// UDP only: the ready, draining and chosen endpoints. Existing flows to them continue, even if new ones go elsewhere.
+    /// UDP only: the ready, draining and chosen endpoints, or without any, all. Existing flows to them continue, even if
+    /// new ones go elsewhere.
     pub serving: Vec<Endpoint>,
 }
 

@@ -1,17 +1,20 @@
 //! Deletes stale conntrack entries: those of a reused pod address, and those of UDP.
 //!
 //! NAT rules apply once per flow, and a client that keeps sending keeps its entry alive. Its packets would go to a
-//! removed endpoint, or to none, forever. Such entries are deleted when a UDP port's endpoints change, so that the next
-//! packet hits the rules. TCP clients detect a dead connection and reconnect.
+//! removed endpoint, or to none, forever. Such entries are deleted when a UDP port's endpoints change or the port
+//! goes, so that the next packet hits the rules. TCP clients detect a dead connection and reconnect.
 
 pub mod sysctl;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
+
+use ipnet::IpNet;
 
 use super::model::{Endpoint, Model, Protocol};
+use crate::netlink;
 use crate::nft::Family;
 use skiff_base::service::Scope;
 
@@ -22,6 +25,14 @@ pub struct UdpEndpoints {
     /// Ports on any address of the node.
     node_ports: BTreeMap<u16, BTreeSet<Endpoint>>,
     node_ips: BTreeSet<IpAddr>,
+    /// Set if no other program translates connections to Services and pods.
+    ranges: Option<Ranges>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Ranges {
+    services: IpNet,
+    pods: IpNet,
 }
 
 /// Deletes stale UDP entries when the valid endpoints have changed, or the last attempt has failed.
@@ -53,13 +64,22 @@ impl UdpEndpoints {
     pub fn add_node_ips(&mut self, ips: impl Iterator<Item = IpAddr>) {
         self.node_ips.extend(ips);
     }
+
+    pub fn set_ranges(&mut self, services: IpNet, pods: IpNet) {
+        self.ranges = Some(Ranges { services, pods });
+    }
 }
 
 /// Deletes all entries in which one of `ips` sends or answers. Blocks.
 pub fn forget_addresses(ips: &[IpAddr]) -> io::Result<()> {
+    forget_networks(&ips.iter().copied().map(IpNet::from).collect::<Vec<_>>())
+}
+
+/// Deletes all entries in which an address of `networks` sends or answers. Blocks.
+pub fn forget_networks(networks: &[IpNet]) -> io::Result<()> {
     for family in Family::ALL {
-        if ips.iter().any(|ip| Family::of(*ip) == family) {
-            wire::Table::open(family)?.forget_all_of(ips)?;
+        if networks.iter().any(|network| Family::of_network(network) == family) {
+            wire::Table::open(family)?.forget_all_of(networks)?;
         }
     }
     Ok(())
@@ -87,17 +107,30 @@ pub fn served(model: &Model) -> UdpEndpoints {
 }
 
 impl UdpEndpoints {
-    /// Whether `flow` goes to an endpoint that is no longer valid. Flows of a port without endpoints are kept: they do
-    /// no harm, and the endpoint may return.
-    fn is_stale(&self, flow: &Flow) -> bool {
-        let is_stale = |endpoints: &BTreeSet<Endpoint>| !endpoints.is_empty() && !endpoints.contains(&flow.from);
-        match (self.addresses.get(&flow.to), self.node_ports.get(&flow.to.port)) {
-            (Some(endpoints), _) => is_stale(endpoints),
-            // A flow that is not translated is older than the port's rule, or goes to that port of another machine.
-            (None, Some(endpoints)) => {
-                (flow.from != flow.to || self.node_ips.contains(&flow.to.ip)) && is_stale(endpoints)
+    /// Whether `flow` goes to an endpoint that is no longer valid, whose address another pod may get, or through a port
+    /// that is gone. `former` is what was served at the last cleanup, if that is known.
+    fn is_stale(&self, flow: &Flow, former: Option<&Self>) -> bool {
+        let is_translated = flow.from != flow.to;
+        let goes_astray = |endpoints: &BTreeSet<Endpoint>| {
+            !endpoints.contains(&flow.from) && (is_translated || !endpoints.is_empty())
+        };
+        if let Some(endpoints) = self.addresses.get(&flow.to) {
+            return goes_astray(endpoints);
+        }
+
+        let (had_address, had_node_port) = match (former, self.ranges) {
+            (Some(former), _) => {
+                (former.addresses.contains_key(&flow.to), former.node_ports.contains_key(&flow.to.port))
             }
-            (None, None) => false,
+            // The port may have gone while skiff was stopped.
+            (None, Some(Ranges { services, pods })) => (services.contains(&flow.to.ip), pods.contains(&flow.from.ip)),
+            (None, None) => (false, false),
+        };
+        match self.node_ports.get(&flow.to.port) {
+            _ if had_address && is_translated => true,
+            // A flow that is not translated is older than the port's rule, or goes to that port of another machine.
+            Some(endpoints) => (is_translated || self.node_ips.contains(&flow.to.ip)) && goes_astray(endpoints),
+            None => had_node_port && is_translated,
         }
     }
 }
@@ -109,8 +142,8 @@ impl Cleaner {
             return;
         }
 
-        self.cleaned = None;
-        let (deleted, served) = Scope::blocking(move || (delete(&served, family), served)).await;
+        let former = self.cleaned.take();
+        let (deleted, served) = Scope::blocking(move || (delete(&served, former.as_ref(), family), served)).await;
         let has_failed_before = std::mem::replace(&mut self.has_failed, deleted.is_err());
         match deleted {
             Ok(count) => {
@@ -125,12 +158,19 @@ impl Cleaner {
     }
 }
 
-type Delete = fn(&UdpEndpoints, Family) -> io::Result<usize>;
+type Delete = fn(&UdpEndpoints, Option<&UdpEndpoints>, Family) -> io::Result<usize>;
 
 /// Deletes the entries that are stale according to `served`. Returns their number. Blocks.
-pub fn delete_stale(served: &UdpEndpoints, family: Family) -> io::Result<usize> {
+pub fn delete_stale(served: &UdpEndpoints, former: Option<&UdpEndpoints>, family: Family) -> io::Result<usize> {
+    // Ports are published on every address of the machine, not only on those of its Node.
+    let mut served = served.clone();
+    if !served.node_ports.is_empty() {
+        let own = netlink::here(|links| async move { links.addresses().await }).map_err(io::Error::other)?;
+        served.add_node_ips(own.iter().map(|own| own.ip).chain([IpAddr::from(Ipv4Addr::LOCALHOST)]));
+    }
+
     let mut table = wire::Table::open(family)?;
-    let stale: Vec<Flow> = table.udp_flows()?.into_iter().filter(|flow| served.is_stale(flow)).collect();
+    let stale: Vec<Flow> = table.udp_flows()?.into_iter().filter(|flow| served.is_stale(flow, former)).collect();
     stale.iter().try_for_each(|flow| table.forget(flow))?;
     Ok(stale.len())
 }
@@ -163,7 +203,25 @@ mod tests {
     }
 
     fn is_stale(served: &UdpEndpoints, to: &str, from: &str) -> bool {
-        served.is_stale(&Flow { to: at(to), from: at(from), tuple: Vec::new() })
+        served.is_stale(&flow(to, from), Some(served))
+    }
+
+    fn flow(to: &str, from: &str) -> Flow {
+        Flow { to: at(to), from: at(from), tuple: Vec::new() }
+    }
+
+    #[test]
+    fn flows_through_a_port_that_is_gone_are_stale_also_after_a_restart() {
+        let before = dns(&["10.42.0.5:53"]);
+        let mut served = UdpEndpoints::default();
+        served.set_ranges("10.43.0.0/16".parse().unwrap(), "10.42.0.0/16".parse().unwrap());
+
+        for former in [Some(&before), None] {
+            assert!(served.is_stale(&flow("10.43.0.10:53", "10.42.0.5:53"), former));
+            assert!(served.is_stale(&flow("192.0.2.1:30053", "10.42.0.5:53"), former));
+            assert!(!served.is_stale(&flow("192.0.2.1:5000", "172.17.0.2:53"), former), "a container of Docker");
+            assert!(!served.is_stale(&flow("10.42.0.5:53", "10.42.0.5:53"), former), "not through a Service");
+        }
     }
 
     #[test]
@@ -171,6 +229,7 @@ mod tests {
         let served = dns(&["10.42.0.5:53"]);
         assert!(is_stale(&served, "10.43.0.10:53", "10.42.0.4:53"), "the endpoint is gone");
         assert!(is_stale(&served, "10.43.0.10:53", "10.43.0.10:53"), "there was no endpoint then");
+        assert!(is_stale(&dns(&[]), "10.43.0.10:53", "10.42.0.4:53"), "the next pod with its address would get it");
         assert!(is_stale(&served, "192.0.2.1:30053", "10.42.0.4:53"));
         assert!(!is_stale(&served, "10.43.0.10:53", "10.42.0.5:53"));
         assert!(!is_stale(&served, "192.0.2.1:30053", "10.42.0.5:53"));
@@ -181,7 +240,6 @@ mod tests {
         let served = dns(&["10.42.0.5:53"]);
         assert!(!is_stale(&served, "198.51.100.7:53", "198.51.100.7:53"));
         assert!(!is_stale(&served, "198.51.100.7:30053", "198.51.100.7:30053"), "another machine's port");
-        assert!(!is_stale(&dns(&[]), "10.43.0.10:53", "10.42.0.4:53"), "nobody to send it to instead");
     }
 
     #[test]
@@ -196,11 +254,11 @@ mod tests {
     async fn a_failed_cleanup_stays_due() {
         let served = dns(&["10.42.0.5:53"]);
         let mut cleaner = Cleaner::default();
-        cleaner.clean(served.clone(), Family::V4, |_, _| Err(io::ErrorKind::OutOfMemory.into())).await;
+        cleaner.clean(served.clone(), Family::V4, |_, _, _| Err(io::ErrorKind::OutOfMemory.into())).await;
         assert!(cleaner.has_failed);
 
-        cleaner.clean(served.clone(), Family::V4, |_, _| Ok(1)).await;
+        cleaner.clean(served.clone(), Family::V4, |_, _, _| Ok(1)).await;
         assert!(!cleaner.has_failed);
-        cleaner.clean(served, Family::V4, |_, _| panic!("nothing has changed")).await;
+        cleaner.clean(served, Family::V4, |_, _, _| panic!("nothing has changed")).await;
     }
 }

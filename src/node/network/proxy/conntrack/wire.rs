@@ -3,6 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use nix::libc::ENOENT;
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use rtnetlink::sys::Socket;
@@ -62,10 +63,10 @@ impl Table {
         self.delete(&flow.tuple)
     }
 
-    pub fn forget_all_of(&mut self, ips: &[IpAddr]) -> io::Result<()> {
+    pub fn forget_all_of(&mut self, networks: &[IpNet]) -> io::Result<()> {
         self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
         let mut tuples = Vec::new();
-        self.receive(|body| tuples.extend(tuple_involving(body, ips).map(<[u8]>::to_vec)))?;
+        self.receive(|body| tuples.extend(tuple_involving(body, networks).map(<[u8]>::to_vec)))?;
         tuples.iter().try_for_each(|tuple| self.delete(tuple))
     }
 
@@ -132,13 +133,13 @@ fn flow(body: &[u8]) -> Option<Flow> {
     (protocol == UDP).then(|| Flow { to, from, tuple: tuple.to_vec() })
 }
 
-/// The tuple that identifies a message's entry, if one of `ips` sends or answers in it, with any protocol.
-fn tuple_involving<'a>(body: &'a [u8], ips: &[IpAddr]) -> Option<&'a [u8]> {
+/// The tuple that identifies a message's entry, if an address of `networks` sends or answers in it.
+fn tuple_involving<'a>(body: &'a [u8], networks: &[IpNet]) -> Option<&'a [u8]> {
     let attributes = body.get(FAMILY_LEN..)?;
     let original = find(attributes, TUPLE_ORIGINAL)?;
     let client = address(original, IP_SOURCE)?;
     let server = address(find(attributes, TUPLE_REPLY)?, IP_SOURCE)?;
-    (ips.contains(&client) || ips.contains(&server)).then_some(original)
+    networks.iter().any(|network| network.contains(&client) || network.contains(&server)).then_some(original)
 }
 
 fn end(tuple: &[u8], ip: [u16; 2], port: u16) -> Option<Endpoint> {
@@ -214,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_connection_belongs_to_its_client_and_to_the_pod_behind_the_service() {
-        let involves = |ip: &str| tuple_involving(&message(6), &[ip.parse().unwrap()]).is_some();
+        let involves = |ip: &str| tuple_involving(&message(6), &[ip.parse::<IpAddr>().unwrap().into()]).is_some();
         assert!(involves("10.42.0.9") && involves("10.42.0.5"));
         assert!(!involves("10.42.0.6") && !involves("10.43.0.10"));
     }
