@@ -225,6 +225,8 @@ const PURE: &[&str] = &[
     "src/node/network/policy/model.rs",
     "src/node/network/policy/ruleset.rs",
     "src/node/network/policy/sandboxes.rs",
+    "src/node/network/policy/services.rs",
+    "src/node/network/policy/system_pod.rs",
     "src/node/tunnel/choice.rs",
     "src/addons/upgrade/controller/",
     "src/backup/volume_api/",

@@ -28,7 +28,7 @@ use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::nft;
 use skiff_network::proxy;
-use skiff_network::{KernelNames, PodNetwork, firewall, overlay, policy};
+use skiff_network::{KernelNames, PodNetwork, cleanup, firewall, overlay, policy};
 use skiff_object::User;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
@@ -102,11 +102,13 @@ impl Setup {
         );
         let client = Client::new(self.backend.clone(), user, "kubelet");
         let recorder = EventRecorder::start(scope, client.clone(), self.clock.clone(), "skiff", &self.node.name);
+        let (served_ports, ingress_ports) = watch::channel(None);
         if self.components.has(&TRAEFIK) {
-            self.ingress(client.clone(), recorder.clone()).start_reporting(
+            self.ingress(client.clone(), recorder.clone()).start_with_ports(
                 scope,
                 &self.children,
                 Some(problems.clone()),
+                served_ports,
             );
         } else {
             self.children.end(&skiff_ingress::process::KIND);
@@ -135,7 +137,7 @@ impl Setup {
             self.cache.clone(),
             proxies,
             plan.nftables.clone(),
-            self.api_relay,
+            self.api_relay.clone(),
             proxy_events,
             Some(plan.problems.clone()),
         );
@@ -157,7 +159,19 @@ impl Setup {
                 ingress,
                 problems: plan.problems.clone(),
             };
-            policy::start(scope, self.policies, config, plan.nftables.clone());
+            let services = policy::NodeServices {
+                bridge: Some(plan.bridge.clone()),
+                dns: policy::services::Dns {
+                    ips: plan.own_dns_ips(),
+                    cluster_cidrs: self.network.cluster_cidrs.clone(),
+                },
+                ingress_ports,
+                ingress_proxy_name: skiff_ingress::node::PROXY_NAME,
+                api_relay: self.api_relay,
+            };
+            policy::start_with_services(scope, self.policies, config, plan.nftables.clone(), services);
+        } else {
+            policy::withdraw(scope, plan.policy_table.clone());
         }
         scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure, shutdown.clone()), |state| {
             let (plan, scope, api, ips, failure, kubelet) = state;
@@ -323,6 +337,11 @@ impl NetworkPlan {
         is_enforced.then(|| self.paths.run.join("network-policy.sock"))
     }
 
+    /// The addresses at which this node answers DNS queries itself.
+    fn own_dns_ips(&self) -> Vec<IpAddr> {
+        if self.dns.is_own { self.dns.ips.clone() } else { Vec::new() }
+    }
+
     fn has_external_cni(&self) -> bool {
         self.overlay.backend == overlay::Backend::None
     }
@@ -337,11 +356,18 @@ impl NetworkPlan {
         kubelet: &Shutdown,
     ) {
         let has_ipv6 = self.network.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
+        let on_loopback = if self.has_external_cni() { self.own_dns_ips() } else { Vec::new() };
+        // Pods do not need this, and a full /run must not keep them from starting.
+        if let Err(error) = cleanup::claim_loopback_addresses(&self.paths.run, &on_loopback).await {
+            tracing::warn!(error = %ErrorChain(&error), "a former DNS address may stay on `lo` until the next boot");
+        }
+
         if self.has_external_cni() {
             until_done(failure, || host::set_up_without_bridge(&self.dns, has_ipv6)).await;
             host::keep_forwarding(scope, has_ipv6, self.problems.clone());
             overlay::withdraw(&api, &self.overlay).await;
-            return self.start_dns(scope, api.cache);
+            self.start_dns(scope, api.cache);
+            return cleanup::retire_bridge(&self.bridge).await;
         }
 
         // A machine may have moved to another network since it has joined.

@@ -1,43 +1,89 @@
 //! Policies that keep their own pods from what those need: DNS, the API server, or a Service that a rule names.
 
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::pods;
 use crate::policies::{OUTGOING, isolated, may_cover, may_mean};
 use crate::ports::{self, Target};
 use crate::problem::Problem;
 use crate::reader::{Reader, mentions};
-use crate::selectors::{labels_at, ready_pod};
-use skiff_object::kind::{CLUSTER_ROLE_BINDING, NETWORK_POLICY, ROLE_BINDING, SERVICE};
+use crate::selectors::{labels_at, ready_pod, selector_at};
+use skiff_object::kind::{CLUSTER_ROLE_BINDING, NAMESPACE, NETWORK_POLICY, ROLE_BINDING, SERVICE};
 use skiff_object::view::LabelSelector;
-use skiff_object::{ObjectRef, Tree, TreePath};
+use skiff_object::{ObjectRef, StringMap, Tree, TreePath};
 
 const DNS: Target<'static> = Target { protocol: "UDP", number: 53 };
+/// The built-in DNS server counts as a pod with this namespace and this label.
+const DNS_NAMESPACE: &str = "kube-system";
+const DNS_LABELS: [(&str, &str); 1] = [("k8s-app", "kube-dns")];
 
 pub fn problem(reader: &Reader<'_>, policy: &ObjectRef, tree: &Tree) -> Option<Problem> {
     let pods = reader.selected(policy.key().namespace(), &isolated(tree, &OUTGOING)?)?;
-    of_dns(reader, policy, &pods)
+    of_dns(reader, policy, tree, &pods)
         .or_else(|| of_api(reader, policy, &pods))
         .or_else(|| of_ports(reader, policy, tree, &pods))
 }
 
-/// The built-in DNS server is on the pod's own node, which no policy blocks. One that runs in pods can be blocked.
-fn of_dns(reader: &Reader<'_>, policy: &ObjectRef, pods: &[&ObjectRef]) -> Option<Problem> {
+fn of_dns(reader: &Reader<'_>, policy: &ObjectRef, tree: &Tree, pods: &[&ObjectRef]) -> Option<Problem> {
     let dns = reader.tree(reader.objects.cluster_dns.as_ref()?);
-    if labels_at(&dns, "spec.selector").is_empty() {
-        return None;
-    }
-    let blocked = without_rule(reader, policy, pods, |rule| may_cover(rule, DNS, None));
-    let message = format!("it keeps pods such as {} from resolving names", blocked.first()?.key().name());
+    let is_built_in = labels_at(&dns, "spec.selector").is_empty();
+    let pod_ip = pods.iter().find_map(|pod| reader.tree(pod).text("status.podIP").parse().ok());
+    let is_server = |peer: &Tree| !is_built_in || is_built_in_dns(reader, policy, peer, &dns, pod_ip);
+    let admits = |rule: &Tree| {
+        let peers = rule.items(OUTGOING.peers);
+        may_cover(rule, DNS, None) && (peers.is_empty() || peers.iter().any(is_server))
+    };
+
+    // A policy without rules may be meant to cut its pods off, so only a pod that does not work tells against it.
+    let may_be_meant = is_built_in && tree.items(OUTGOING.rules).is_empty();
+    let needs_dns = |pod: &&ObjectRef| {
+        reader.may_scan(pod)
+            && !mentions(pod, r#""hostNetwork":true"#)
+            && (!may_be_meant || (mentions(pod, r#""phase":"Running""#) && !pods::is_ready(pod)))
+    };
+    let pod = without_rule(reader, policy, pods, admits).into_iter().find(needs_dns)?;
+
+    let message = format!("it keeps pods such as {} from resolving names", pod.key().name());
     Some(Problem::new("PolicyBlocksDns", policy, &message, "Allow egress to port 53, for UDP and TCP."))
+}
+
+/// A block may also mean the server by the range of all pods, so one that has `pod_ip` gets the benefit of the doubt.
+fn is_built_in_dns(reader: &Reader<'_>, policy: &ObjectRef, peer: &Tree, dns: &Tree, pod_ip: Option<IpAddr>) -> bool {
+    if let Some(block) = peer.at("ipBlock") {
+        let Ok(server) = dns.text("spec.clusterIP").parse() else { return true };
+        return match block.text("cidr").parse::<IpNet>() {
+            Ok(cidr) if cidr.contains(&server) => has_address(block, server),
+            _ => pod_ip.is_none_or(|ip| has_address(block, ip)),
+        };
+    }
+
+    let is_in_namespace = match selector_at(peer, "namespaceSelector") {
+        Some(selector) => {
+            reader.find(&NAMESPACE, "", DNS_NAMESPACE).found().is_none_or(|it| selector.matches(&it.meta().labels))
+        }
+        None => policy.key().namespace() == DNS_NAMESPACE,
+    };
+    is_in_namespace && selector_at(peer, "podSelector").is_none_or(|it| it.matches(&StringMap::from(DNS_LABELS)))
+}
+
+fn has_address(block: &Tree, ip: IpAddr) -> bool {
+    let has = |cidr: &str| cidr.parse::<IpNet>().is_ok_and(|cidr| cidr.contains(&ip));
+    has(block.text("cidr")) && !block.items("except").iter().filter_map(Tree::as_str).any(has)
 }
 
 /// A pod needs the API if somebody has given its account a role.
 fn of_api(reader: &Reader<'_>, policy: &ObjectRef, pods: &[&ObjectRef]) -> Option<Problem> {
     let servers = reader.tree(reader.objects.api_endpoints.as_ref()?);
     let port = Target { protocol: "TCP", number: servers.items("ports").first()?.int("port")? };
-    let addresses: Vec<&Tree> = servers.items("endpoints").iter().flat_map(|it| it.items("addresses")).collect();
+    let addresses = servers.items("endpoints").iter().flat_map(|it| it.items("addresses"));
+    let addresses: Vec<IpAddr> = addresses.filter_map(|it| it.as_str()?.parse().ok()).collect();
 
+    let is_server = |peer: &Tree| peer.at("ipBlock").is_some_and(|it| addresses.iter().any(|ip| has_address(it, *ip)));
     let admits = |rule: &Tree| {
         let peers = rule.items(OUTGOING.peers);
-        may_cover(rule, port, None) && (peers.is_empty() || peers.iter().any(|peer| peer.has("ipBlock")))
+        may_cover(rule, port, None) && (peers.is_empty() || peers.iter().any(is_server))
     };
     let needs_api = |pod: &&ObjectRef| {
         // Admission mounts the token under this name.
@@ -48,8 +94,9 @@ fn of_api(reader: &Reader<'_>, policy: &ObjectRef, pods: &[&ObjectRef]) -> Optio
             return false;
         }
         let tree = reader.tree(pod);
-        let is_remote = tree.at("status.hostIP").is_some_and(|address| !addresses.contains(&address));
-        is_remote && !tree.has("spec.hostNetwork") && has_role(reader, pod, tree.text("spec.serviceAccountName"))
+        tree.has("status.hostIP")
+            && !tree.has("spec.hostNetwork")
+            && has_role(reader, pod, tree.text("spec.serviceAccountName"))
     };
     let pod = without_rule(reader, policy, pods, admits).into_iter().find(needs_api)?;
 

@@ -121,7 +121,7 @@ fn isolating<'a>(
     found.filter(|_| !mentions(pod, r#""hostNetwork":true"#))
 }
 
-/// No policy applies between a pod and its own node, which is all that a single machine needs.
+/// No policy keeps a node from its own pods, which is all that a single machine needs.
 fn serves_through_own_node(reader: &Reader<'_>, front: &Front<'_>) -> bool {
     let key = front.service.key();
     let name = format!(r#""name":"{}""#, key.name());

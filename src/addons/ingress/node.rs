@@ -2,7 +2,7 @@
 //!
 //! It translates them itself for that. A process that chose its own Secrets could, once compromised, ask for any.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,12 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(
 /// Versions in which releases of Gateway API serve a resource, the newest first.
 const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 
+/// The `service-proxy-name` of the Services whose addresses the proxy serves.
+pub const PROXY_NAME: &str = super::COMPONENT;
+
+/// Tells of the ports that the proxy serves, once they are known.
+pub type Ports = watch::Sender<Option<BTreeSet<u16>>>;
+
 /// Dependencies of the proxy on a node.
 pub struct Setup {
     pub node: String,
@@ -62,6 +68,11 @@ impl Setup {
 
     /// Like `start`. A port that another program has is a problem of the node.
     pub fn start_reporting(self, scope: &Scope, children: &Arc<Children>, problems: Option<Problems>) {
+        self.start_with_ports(scope, children, problems, Ports::new(None));
+    }
+
+    /// Like `start_reporting`, and keeps `ports` up to date.
+    pub fn start_with_ports(self, scope: &Scope, children: &Arc<Children>, problems: Option<Problems>, ports: Ports) {
         let (desired, receiver) = watch::channel(None);
         let recorder = self.recorder.reporting_as(super::COMPONENT);
         let sink = recorder.clone();
@@ -79,8 +90,8 @@ impl Setup {
         children.keep(scope, &KIND, settings, receiver, owner.clone());
         scope.supervise_with(
             "ingress objects",
-            (self, scope.clone(), owner, desired),
-            |(setup, scope, owner, desired)| Box::pin(setup.run(scope, owner, desired)),
+            (self, scope.clone(), owner, desired, ports),
+            |(setup, scope, owner, desired, ports)| Box::pin(setup.run(scope, owner, desired, ports)),
         );
     }
 
@@ -90,7 +101,7 @@ impl Setup {
         Settings { node, cluster_domain, pod_networks: self.pod_networks.clone() }
     }
 
-    async fn run(&self, scope: &Scope, owner: &ProxyOwner, desired: &watch::Sender<Option<Desired>>) {
+    async fn run(&self, scope: &Scope, owner: &ProxyOwner, desired: &watch::Sender<Option<Desired>>, ports: &Ports) {
         let scope = &scope.owned_child("ingress");
         let routes = if self.has_full_cache { self.cache.clone() } else { self.watch_routes(scope) };
         self.cache.synced().await;
@@ -118,6 +129,8 @@ impl Setup {
         loop {
             let had_policies = knows_policies(&self.policies.snapshot());
             let (state, references) = self.build(owner, &routes, &mut secrets, &mut memo).await;
+            let served = Some(state.endpoints.iter().map(|endpoint| endpoint.address.port()).collect());
+            ports.send_if_modified(|known| std::mem::replace(known, served) != *known);
             desired.send_replace(Some(state));
 
             // Pods change all the time, and matter only in the few clusters that combine external names and policies.

@@ -86,7 +86,7 @@ fn a_webhook_without_a_server_is_a_problem_unless_its_failures_are_ignored() {
 }
 
 #[test]
-fn a_policy_blocks_only_a_dns_server_in_pods_and_only_if_no_other_allows_it() {
+fn a_policy_blocks_dns_only_if_no_other_allows_it() {
     let policy = |name: &str, egress: Tree| {
         object(&NETWORK_POLICY, name, json!({"spec": {"policyTypes": ["Egress"], "egress": egress}}))
     };
@@ -97,8 +97,30 @@ fn a_policy_blocks_only_a_dns_server_in_pods_and_only_if_no_other_allows_it() {
 
     let all = [ready_pod("p"), deny, allow];
     assert_eq!(with_dns(&all[..2], service(53, 53)), "PolicyBlocksDns deny");
-    assert_eq!(with_dns(&all[..2], object(&SERVICE, "kube-dns", json!({}))), "");
+    assert_eq!(with_dns(&all[..2], object(&SERVICE, "kube-dns", json!({}))), "PolicyBlocksDns deny");
     assert_eq!(with_dns(&all, service(53, 53)), "");
+}
+
+#[test]
+fn the_built_in_dns_server_counts_as_the_pod_of_coredns() {
+    let with = |egress: Tree| {
+        let policy = object(&NETWORK_POLICY, "n", json!({"spec": {"policyTypes": ["Egress"], "egress": egress}}));
+        let dns = object(&SERVICE, "kube-dns", json!({"spec": {"clusterIP": "10.43.0.10"}}));
+        let pod = changed(&ready_pod("p"), "status.podIP", json!("10.42.0.5"));
+        let all = [pod, policy, object(&NAMESPACE, "kube-system", json!({}))];
+        found(&Objects { cluster_dns: Some(dns), ..everything(&all) }, 200)
+    };
+    let to = |peer: Tree| with(json!([{"to": [peer]}]));
+    let labelled = |app: &str| json!({"namespaceSelector": {}, "podSelector": {"matchLabels": {"k8s-app": app}}});
+
+    assert_eq!(to(labelled("kube-dns")), "");
+    assert_eq!(to(json!({"ipBlock": {"cidr": "10.43.0.10/32"}})), "");
+    assert_eq!(to(json!({"ipBlock": {"cidr": "10.42.0.0/16"}})), "");
+    assert_eq!(with(json!([])), "", "a pod that works without any egress");
+
+    assert_eq!(to(labelled("other")), "PolicyBlocksDns n");
+    assert_eq!(to(json!({"podSelector": {}})), "PolicyBlocksDns n");
+    assert_eq!(to(json!({"ipBlock": {"cidr": "0.0.0.0/0", "except": ["10.0.0.0/8"]}})), "PolicyBlocksDns n");
 }
 
 #[test]

@@ -193,7 +193,7 @@ fn a_rule_for_the_pods_of_a_service_has_to_name_their_port() {
 }
 
 #[test]
-fn a_pod_with_a_role_has_to_reach_the_api_server_unless_that_is_on_its_node() {
+fn a_pod_with_a_role_has_to_reach_the_api_server_also_on_its_own_node() {
     let with = |port: i64, host: &str, account: &str| {
         let spec = json!({"serviceAccountName": "bot", "volumes": [{"name": "kube-api-access-x"}]});
         let pod = json!({"metadata": {"labels": {"app": "client"}}, "spec": spec, "status": {"hostIP": host}});
@@ -206,8 +206,8 @@ fn a_pod_with_a_role_has_to_reach_the_api_server_unless_that_is_on_its_node() {
         let servers = json!({"ports": [{"port": 6443}], "endpoints": [{"addresses": ["192.0.2.1"]}]});
         found(&Objects { api_endpoints: Some(object(&ENDPOINT_SLICE, "kubernetes", servers)), ..everything(&all) }, 200)
     };
-    assert_eq!(with(443, "192.0.2.2", "bot"), "PolicyBlocksApi n");
-    assert_eq!([with(6443, "192.0.2.2", "bot"), with(443, "192.0.2.1", "bot"), with(443, "192.0.2.2", "x")], [""; 3]);
+    assert_eq!([with(443, "192.0.2.2", "bot"), with(443, "192.0.2.1", "bot")], ["PolicyBlocksApi n"; 2]);
+    assert_eq!([with(6443, "192.0.2.2", "bot"), with(443, "192.0.2.2", "x")], [""; 2]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod deprecated;
 mod joining;
 mod kernel_options;
 mod machine;
+mod policies;
 mod ports;
 
 use std::ffi::OsString;
@@ -68,6 +69,7 @@ async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
             }
             findings.extend(joining::of_server(&config, may_wait).await);
             findings.extend(deprecated::check(&config.kubeconfig).await);
+            findings.extend(policies::check(&config).await);
             findings
         }
         Ok(Task::Agent(config)) => {

@@ -19,7 +19,7 @@ const OF_POLICY: &str = "the built-in DNS server has no pods, so a rule for k8s-
 pub enum ClusterDns {
     /// None: the administrator runs a server.
     External,
-    /// Those of Services. skiff's own enforcement of policies always allows DNS.
+    /// Those of Services. skiff's own enforcement of policies takes the selector for the DNS server.
     BuiltIn,
     /// Also those of policies.
     BuiltInWithExternalCni,

@@ -8,17 +8,11 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::system_pod::SystemPod;
 use crate::cni::config::gateway;
 use crate::overlay::{Backend, pod_cidrs};
 use skiff_client::{ObjectView, Snapshot};
-use skiff_object::StringMap;
-use skiff_object::kind::NAMESPACE;
 use skiff_object::view::{NetworkPolicy, Node, PolicyPeer};
-
-const POD_NAMESPACE: &str = "kube-system";
-/// The selector of Traefik's chart, for the release of k3s.
-const POD_LABELS: [(&str, &str); 2] =
-    [("app.kubernetes.io/name", "traefik"), ("app.kubernetes.io/instance", "traefik-kube-system")];
 
 /// How the ingress runs in this cluster.
 #[derive(Clone, Debug)]
@@ -39,22 +33,16 @@ pub struct SourceNat {
 
 /// The ingress of all nodes, in a cluster in which some policy selects it.
 pub struct IngressPeer {
-    pod: TraefikPod,
+    pod: SystemPod,
     /// For each node and family: the address of its ingress, and the one that it has without [`SourceNat`].
     addresses: Vec<(IpAddr, Option<IpAddr>)>,
     pub source_nats: Vec<SourceNat>,
 }
 
-struct TraefikPod {
-    labels: StringMap,
-    namespace_labels: StringMap,
-}
-
 impl Ingress {
     /// `nodes` contains all Nodes, and `cluster` policies and namespaces. `None` if no policy selects the ingress.
     pub fn as_peer(&self, nodes: &Snapshot, cluster: &Snapshot, own_name: &str) -> Option<IngressPeer> {
-        let namespace_labels = cluster.object(&NAMESPACE.key("", POD_NAMESPACE))?.meta().labels.clone();
-        let pod = TraefikPod { labels: POD_LABELS.into(), namespace_labels };
+        let pod = SystemPod::traefik(cluster);
         let selects_pod = |policy: &ObjectView<NetworkPolicy>| {
             policy.spec.ingress.iter().any(|rule| pod.is_among(policy.namespace(), &rule.peers))
         };
@@ -98,18 +86,5 @@ impl IngressPeer {
         let is_in_blocks = |usual: IpAddr| blocks.iter().any(|block| block.contains(&usual));
         let admitted = self.addresses.iter().filter(|(_, usual)| is_selected || usual.is_some_and(is_in_blocks));
         admitted.map(|(address, _)| *address).collect()
-    }
-}
-
-impl TraefikPod {
-    /// `namespace` is that of the policy.
-    fn is_among(&self, namespace: &str, peers: &[PolicyPeer]) -> bool {
-        peers.iter().filter(|peer| peer.ip_block.is_none()).any(|peer| {
-            let is_in_namespace = match &peer.namespace_selector {
-                Some(selector) => selector.matches(&self.namespace_labels),
-                None => namespace == POD_NAMESPACE,
-            };
-            is_in_namespace && peer.pod_selector.as_ref().is_none_or(|selector| selector.matches(&self.labels))
-        })
     }
 }

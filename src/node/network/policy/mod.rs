@@ -2,7 +2,8 @@
 //!
 //! [`model`] computes the allowed traffic, [`ruleset`] turns it into chains and sets, applied in one transaction. A
 //! cluster without policies has no table. Established connections survive policy changes; the rules stay when skiff
-//! stops. They hold for as long as a sandbox exists: see `sandboxes`.
+//! stops. They hold for as long as a sandbox exists: see `sandboxes`. [`services`] judges the traffic to the
+//! node's own DNS server, ingress and relay.
 
 mod blocks;
 pub mod gate;
@@ -12,6 +13,8 @@ mod peers;
 mod reuse;
 pub mod ruleset;
 mod sandboxes;
+pub mod services;
+mod system_pod;
 mod tracker;
 
 use std::collections::BTreeSet;
@@ -31,17 +34,18 @@ use self::peers::PeerWatches;
 use self::reuse::{Forget, RemotePeers, WaitingPods};
 use self::ruleset::Ruleset;
 use self::sandboxes::Declared;
+use self::services::{API_SERVICE, Dns, Listener, Services, TRAEFIK_PORTS};
 use self::tracker::Tracker;
 use crate::nft::{ApplyError, Reporter, Table, monitor};
-use crate::proxy::conntrack;
+use crate::proxy::{ApiRelay, conntrack};
 use skiff_base::error::ErrorChain;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
 use skiff_client::{Change, Snapshot, Subscription};
-use skiff_object::kind::{NAMESPACE, NETWORK_POLICY, NODE, POD};
-use skiff_object::view::{Node, Pod};
-use skiff_object::{ObjectRef, Options, Reason};
+use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE};
+use skiff_object::view::{Node, Pod, servicelb};
+use skiff_object::{Key, ObjectRef, Options, Reason};
 
 /// Changes that come within this time go into one transaction.
 const DEBOUNCE: Duration = Duration::from_millis(10);
@@ -75,7 +79,7 @@ pub struct Config {
 /// The caches that the enforcer reads.
 #[derive(Clone)]
 pub struct Sources {
-    /// Contains the pods of this node, and all Nodes.
+    /// Contains the pods of this node, and all Nodes, Services and EndpointSlices.
     pub own: Arc<Cache>,
     /// Contains policies and namespaces.
     pub cluster: Arc<Cache>,
@@ -83,8 +87,49 @@ pub struct Sources {
     pub follows_pods_on_demand: bool,
 }
 
-/// Enforces policies until the scope stops.
+/// What the node itself offers to its pods.
+pub struct NodeServices {
+    pub bridge: Option<String>,
+    pub dns: Dns,
+    /// `None` until the ingress has read its routes.
+    pub ingress_ports: watch::Receiver<Option<BTreeSet<u16>>>,
+    /// The `service-proxy-name` of the Services whose addresses the ingress serves.
+    pub ingress_proxy_name: &'static str,
+    pub api_relay: ApiRelay,
+}
+
+/// Enforces policies until the scope stops. Traffic to the node is judged only by its address and port.
 pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::Changes) {
+    let none = NodeServices {
+        bridge: None,
+        dns: Dns::default(),
+        ingress_ports: watch::channel(None).1,
+        ingress_proxy_name: "",
+        api_relay: watch::channel(None).1,
+    };
+    start_with_services(scope, sources, config, kernel, none);
+}
+
+/// Removes the rules of an earlier process, on a node that enforces no policies.
+pub fn withdraw(scope: &Scope, table: String) {
+    scope.supervise_with("removal of network policies", ruleset::table(&table), |table| {
+        Box::pin(async move {
+            while let Err(error) = table.remove().await {
+                tracing::warn!(error = %ErrorChain(&error), "cannot remove the rules of network policies; retrying");
+                sleep(CHECK_INTERVAL).await;
+            }
+        })
+    });
+}
+
+/// Enforces policies until the scope stops.
+pub fn start_with_services(
+    scope: &Scope,
+    sources: Sources,
+    config: Config,
+    kernel: monitor::Changes,
+    services: NodeServices,
+) {
     let waiting = gate::start(scope, config.socket.clone());
     let enforcer = Enforcer {
         tracker: Tracker::open(&config),
@@ -94,7 +139,8 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         server_predates_policies: config.server_predates_policies,
         ingress: config.ingress,
         reporter: Reporter::of_policies(config.problems),
-        nodes: None,
+        services,
+        addresses: None,
         peers: PeerWatches::new(scope.clone(), sources.cluster.clone()),
         needed: PeerNamespaces::Only(BTreeSet::new()),
         sources,
@@ -113,8 +159,9 @@ struct Enforcer {
     server_predates_policies: bool,
     ingress: Option<Ingress>,
     reporter: Reporter,
-    /// Only while a policy selects the ingress.
-    nodes: Option<Subscription>,
+    services: NodeServices,
+    /// Only while the rules may depend on the addresses of the ingress or of the servers.
+    addresses: Option<Subscription>,
     sources: Sources,
     name: Arc<str>,
     table: Table<Ruleset>,
@@ -163,7 +210,9 @@ impl Enforcer {
                 }
                 () = relevant_change(&mut own_pods, &mut changes, &self.node, &self.needed) => sleep(pause).await,
                 () = self.peers.changed() => sleep(pause).await,
-                () = address_change(&mut self.nodes) => sleep(pause).await,
+                () = address_change(&mut self.addresses, self.services.ingress_proxy_name) => sleep(pause).await,
+                Ok(()) = self.services.ingress_ports.changed() => (),
+                Ok(()) = self.services.api_relay.changed() => (),
                 Ok(()) = self.removals.changed() => next_check = Instant::now(),
                 () = sleep_until(again) => (),
             }
@@ -236,16 +285,20 @@ impl Enforcer {
         let peers = self.peer_pods(&own, &cluster, &held, PEER_SYNC_TIMEOUT).await;
 
         let ingress = self.ingress.as_ref().and_then(|ingress| ingress.as_peer(&own, &cluster, &self.node));
-        let subscribed = self.nodes.take();
-        self.nodes = ingress.is_some().then(|| subscribed.unwrap_or_else(|| self.sources.own.subscribe(&[&NODE])));
-
         let mut model = model::model(&own, &cluster, &peers, ingress.as_ref(), &self.node, &addresses);
         let pods = Pods { cluster: &cluster, peers: &peers, ingress: ingress.as_ref(), starting: &addresses };
+        let egress = services::policies(&cluster, &model, &held);
         pods.hold(&mut model, held, &declared.pods);
+        let listeners = self.judge_services(&own, &cluster, &mut model, &egress);
+
+        let subscribed = self.addresses.take();
+        self.addresses = (ingress.is_some() || !egress.is_empty())
+            .then(|| subscribed.unwrap_or_else(|| self.sources.own.subscribe(&[&NODE, &SERVICE, &ENDPOINT_SLICE])));
+
         let given_up = self.remote_peers.update(&peers, &self.needed, &self.node, &addresses);
         drop(declared);
-        drop((own, cluster, peers, ingress));
-        let applied = if model == Model::default() { self.open().await } else { self.apply(model).await };
+        drop((own, cluster, peers, ingress, egress));
+        let applied = if model == Model::default() { self.open().await } else { self.apply(model, &listeners).await };
         // After the rules: the old ones would admit the same connections again.
         self.forget_peers(given_up).await;
         self.reporter.report(applied.as_ref().err(), Instant::now().into_std());
@@ -263,6 +316,28 @@ impl Enforcer {
         released.is_ok()
     }
 
+    fn judge_services(
+        &self,
+        own: &Snapshot,
+        cluster: &Snapshot,
+        model: &mut Model,
+        policies: &services::Policies,
+    ) -> Vec<Listener> {
+        // The ingress of the previous process keeps serving while this one reads the routes.
+        let usual_ports = || self.ingress.iter().flat_map(|_| TRAEFIK_PORTS).map(|(port, ..)| port).collect();
+        let ingress_ports = self.services.ingress_ports.borrow().clone().unwrap_or_else(usual_ports);
+        let services = Services {
+            own,
+            cluster,
+            dns: &self.services.dns,
+            ingress_ports: &ingress_ports,
+            ingress_proxy_name: self.services.ingress_proxy_name,
+            relay_port: *self.services.api_relay.borrow(),
+        };
+        services.allow_remote_ingress(model, policies);
+        services.listeners(model, policies)
+    }
+
     /// It is not repeated after a failure: by then the entries may be those of the next pod.
     async fn forget_peers(&mut self, ips: Vec<IpAddr>) {
         if self.is_open || ips.is_empty() {
@@ -273,16 +348,19 @@ impl Enforcer {
         }
     }
 
-    async fn apply(&mut self, mut model: Model) -> Result<(), ApplyError> {
+    async fn apply(&mut self, mut model: Model, listeners: &[Listener]) -> Result<(), ApplyError> {
         self.is_open = false;
-        let Err(error) = self.table.apply(ruleset::ruleset(&self.name, &model)).await else { return Ok(()) };
+        let bridge = self.services.bridge.as_deref();
+        let Err(error) = self.table.apply(ruleset::of_node(&self.name, &model, bridge, listeners)).await else {
+            return Ok(());
+        };
         if model.source_nats.is_empty() {
             return Err(error);
         }
 
         // Kernels before 5.2 have no NAT in such a table, which must not leave the pods open.
         model.source_nats.clear();
-        self.table.apply(ruleset::ruleset(&self.name, &model)).await?;
+        self.table.apply(ruleset::of_node(&self.name, &model, bridge, listeners)).await?;
         tracing::warn!(error = %ErrorChain(&error), "network policies for Traefik do not admit this node's ingress");
         Ok(())
     }
@@ -326,9 +404,9 @@ async fn hides_policies(cluster: &Cache) -> bool {
     matches!(listed, Ok(Err(status)) if status.is(Reason::Forbidden))
 }
 
-/// Waits until a node has other pod CIDRs or addresses. Cancel-safe.
-async fn address_change(nodes: &mut Option<Subscription>) {
-    let Some(nodes) = nodes else { return std::future::pending().await };
+/// Waits until a node has other pod CIDRs or addresses, or the ingress or the API may have other addresses. Cancel-safe.
+async fn address_change(changes: &mut Option<Subscription>, ingress_proxy_name: &str) {
+    let Some(changes) = changes else { return std::future::pending().await };
     let addresses = |node: &ObjectRef| {
         let node = node.view::<Node>();
         let own: Vec<String> = node.status.addresses.iter().map(|it| it.address.clone()).collect();
@@ -338,7 +416,15 @@ async fn address_change(nodes: &mut Option<Subscription>) {
     let differs = |change: &Change| {
         change.after.is_none() || change.before.as_ref().map(addresses) != change.after.as_ref().map(addresses)
     };
-    while !nodes.next().await.iter().any(|(_, change)| differs(change)) {}
+    let matters = |(key, change): &(Key, Change)| match key.resource() {
+        resource if NODE.is(resource) => differs(change),
+        resource if SERVICE.is(resource) => change.states().any(|it| services::is_of_ingress(it, ingress_proxy_name)),
+        _ => {
+            let is_of_api = |slice: &ObjectRef| slice.meta().label(servicelb::SERVICE_LABEL) == Some(API_SERVICE.1);
+            key.namespace() == API_SERVICE.0 && change.states().any(is_of_api)
+        }
+    };
+    while !changes.next().await.iter().any(matters) {}
 }
 
 /// Waits for a change of a policy, a namespace, a pod of `node` or a possible peer.

@@ -2,10 +2,10 @@
 //!
 //! A verdict map selects the pod's chain, which jumps to the chain of each policy and drops what none allows. The
 //! source's egress is checked first, then the destination's ingress. Pod addresses are in sets, so pod changes update
-//! elements and no rules.
+//! elements and no rules. Packets for the node itself pass the same egress check, after the verdicts of its own services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 
 use super::ingress::SourceNat;
 use super::model::{Allowed, Direction, IsolatedPod, Model, Peers, Ports, Protocol};
+use super::services::Listener;
 use crate::nft::expr::{
     address, concat, destination, destination_port, goto, goto_verdict, icmpv6_type, is, is_connection, jump, look_up,
     meta, named, network, number, range, set, source, text,
@@ -26,12 +27,17 @@ use skiff_base::hex::hex;
 
 /// The base chain for forwarded packets.
 const FORWARD: &str = "forward";
+/// The base chain for packets to the node.
+const INPUT: &str = "input";
+/// The chain with the verdicts for the node's own services.
+const NODE: &str = "node";
 /// The chain for packets that passed the egress check.
 const INGRESS: &str = "ingress";
 /// Pairs of a pod's address with itself: a pod may always reach itself through a service.
 const LOOPS: [&str; 2] = ["loops4", "loops6"];
 const PODS: [[&str; 2]; 2] = [["ingress4", "ingress6"], ["egress4", "egress6"]];
 const FILTER: i32 = 0;
+const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 /// The base chain for the connections of the built-in ingress. It exists only while it has rules.
 const POSTROUTING: &str = "postrouting";
 /// Before the masquerading of the service proxy.
@@ -43,6 +49,7 @@ const NAME_BYTES_MAX: usize = 200;
 #[derive(Clone, Debug)]
 pub struct Ruleset {
     table: Arc<str>,
+    bridge: Option<String>,
     content: Content,
 }
 
@@ -53,16 +60,33 @@ struct Content {
     /// The chain of each isolated pod.
     pods: BTreeMap<(Direction, IpAddr), String>,
     source_nats: Vec<SourceNat>,
+    node_rules: Vec<NodeRule>,
 }
 
-static EMPTY: Content =
-    Content { chains: BTreeMap::new(), sets: BTreeMap::new(), pods: BTreeMap::new(), source_nats: Vec::new() };
+static EMPTY: Content = Content {
+    chains: BTreeMap::new(),
+    sets: BTreeMap::new(),
+    pods: BTreeMap::new(),
+    source_nats: Vec::new(),
+    node_rules: Vec::new(),
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Rule {
     Jump(String),
     Drop,
     Allow { direction: Direction, peers: PeerMatch, ports: PortMatch },
+}
+
+/// The verdict for a set of pods at a port of the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NodeRule {
+    family: Family,
+    clients: String,
+    ip: Option<IpAddr>,
+    protocol: Protocol,
+    port: u16,
+    is_allowed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +120,13 @@ pub fn table(name: &str) -> Table<Ruleset> {
 
 /// Builds the ruleset of `model`.
 pub fn ruleset(table: &Arc<str>, model: &Model) -> Ruleset {
+    of_node(table, model, None, &[])
+}
+
+/// Like [`ruleset`], for a node whose bridge and own services are known.
+pub(super) fn of_node(table: &Arc<str>, model: &Model, bridge: Option<&str>, listeners: &[Listener]) -> Ruleset {
     let mut content = Content { source_nats: model.source_nats.clone(), ..Content::default() };
+    listeners.iter().for_each(|listener| content.guard(listener));
     for ((direction, policy), allowed) in &model.policies {
         let chain = policy_chain(*direction, policy);
         let rules = allowed.iter().enumerate();
@@ -111,7 +141,7 @@ pub fn ruleset(table: &Arc<str>, model: &Model) -> Ruleset {
         content.chains.insert(chain.clone(), rules);
         content.pods.extend(ips.iter().map(|ip| ((*direction, *ip), chain.clone())));
     }
-    Ruleset { table: table.clone(), content }
+    Ruleset { table: table.clone(), bridge: bridge.map(str::to_owned), content }
 }
 
 fn name_of(direction: Direction) -> &'static str {
@@ -135,6 +165,25 @@ fn short(name: String) -> String {
 }
 
 impl Content {
+    fn guard(&mut self, listener: &Listener) {
+        let Listener { ip, protocol, port, .. } = *listener;
+        // A name cannot contain colons.
+        let at = ip.map_or_else(|| "any".to_owned(), |ip| ip.to_string().replace(':', "_"));
+
+        for family in Family::ALL.into_iter().filter(|family| ip.is_none_or(|ip| Family::of(ip) == *family)) {
+            for (is_allowed, word, pods) in
+                [(true, "allowed", &listener.allowed), (false, "refused", &listener.refused)]
+            {
+                let pods: BTreeSet<IpAddr> = pods.iter().copied().filter(|ip| Family::of(*ip) == family).collect();
+                if !pods.is_empty() {
+                    let clients = format!("{NODE}/{at}/{protocol}/{port}/{word}{}", digit(family));
+                    self.sets.insert(clients.clone(), Set::Ips(family, pods));
+                    self.node_rules.push(NodeRule { family, clients, ip, protocol, port, is_allowed });
+                }
+            }
+        }
+    }
+
     /// The rules for what one rule of a policy allows, one for each combination of peers and ports. Sets get names
     /// that begin with `name`.
     fn allow(&mut self, direction: Direction, name: &str, allowed: &Allowed) -> Vec<Rule> {
@@ -257,6 +306,17 @@ impl Rule {
     }
 }
 
+impl NodeRule {
+    fn statements(&self) -> Vec<Statement<'_>> {
+        let mut statements = vec![is(source(self.family), named(&self.clients))];
+        statements.extend(self.ip.map(|ip| is(destination(self.family), address(ip))));
+        statements.push(is(meta(MetaKey::L4proto), text(self.protocol.name())));
+        statements.push(is(destination_port(), number(self.port)));
+        statements.push(if self.is_allowed { Statement::Accept(None) } else { Statement::Drop(None) });
+        statements
+    }
+}
+
 impl Set {
     fn types(&self) -> &'static [SetType] {
         const PORTS: [&[SetType]; 2] = [
@@ -288,7 +348,7 @@ impl Set {
 impl Rules for Ruleset {
     fn replacement(&self) -> Transaction<'_> {
         let mut transaction = Transaction::new(NfFamily::INet, &self.table);
-        write_base(&mut transaction);
+        write_base(self.bridge.as_deref(), &mut transaction);
         write_difference(&EMPTY, &self.content, &mut transaction);
         transaction
     }
@@ -301,7 +361,7 @@ impl Rules for Ruleset {
 }
 
 /// The table without any policy.
-fn write_base(to: &mut Transaction) {
+fn write_base<'a>(bridge: Option<&'a str>, to: &mut Transaction<'a>) {
     const PAIRS: [&[SetType]; 2] = [&[SetType::Ipv4Addr, SetType::Ipv4Addr], &[SetType::Ipv6Addr, SetType::Ipv6Addr]];
     to.replace_table();
     for family in Family::ALL {
@@ -311,12 +371,31 @@ fn write_base(to: &mut Transaction) {
         }
     }
     to.add_chain(INGRESS);
-    to.add_base_chain(FORWARD, NfChainType::Filter, NfHook::Forward, FILTER);
+    to.add_chain(NODE);
     let [ingress, egress] = PODS;
-    to.add_rule(FORWARD, vec![is_connection(&["established", "related"]), Statement::Accept(None)]);
-    // IPv6 neighbour discovery between pods on the bridge.
-    let discovery = set(["nd-neighbor-solicit", "nd-neighbor-advert"].map(text));
-    to.add_rule(FORWARD, vec![is(icmpv6_type(), discovery), Statement::Accept(None)]);
+    for (chain, hook) in [(FORWARD, NfHook::Forward), (INPUT, NfHook::Input)] {
+        to.add_base_chain(chain, NfChainType::Filter, hook, FILTER);
+        to.add_rule(chain, vec![is_connection(&["established", "related"]), Statement::Accept(None)]);
+        // IPv6 neighbour discovery on the bridge.
+        let discovery = set(["nd-neighbor-solicit", "nd-neighbor-advert"].map(text));
+        to.add_rule(chain, vec![is(icmpv6_type(), discovery), Statement::Accept(None)]);
+    }
+
+    // Every pod also has a link-local address, even in a cluster without IPv6. No map knows whose such an address is.
+    if let Some(bridge) = bridge {
+        for (chain, side) in
+            [(INPUT, source(Family::V6)), (FORWARD, source(Family::V6)), (FORWARD, destination(Family::V6))]
+        {
+            let is_from_pod = is(meta(MetaKey::Iifname), text(bridge));
+            to.add_rule(chain, vec![is_from_pod, is(side, network(LINK_LOCAL)), Statement::Drop(None)]);
+        }
+    }
+
+    to.add_rule(INPUT, vec![jump(NODE)]);
+    for family in Family::ALL {
+        to.add_rule(INPUT, vec![look_up(source(family), egress[index(family)])]);
+    }
+
     for family in Family::ALL {
         let pair = concat(vec![source(family), destination(family)]);
         to.add_rule(FORWARD, vec![is(pair, named(LOOPS[index(family)])), Statement::Accept(None)]);
@@ -353,6 +432,10 @@ fn write_difference<'a>(old: &'a Content, new: &'a Content, to: &mut Transaction
         for rule in rules {
             to.add_rule(chain, rule.statements());
         }
+    }
+    if old.node_rules != new.node_rules {
+        to.flush_chain(NODE);
+        new.node_rules.iter().for_each(|rule| to.add_rule(NODE, rule.statements()));
     }
     write_pods(old, new, to);
     write_source_nats(&old.source_nats, &new.source_nats, to);

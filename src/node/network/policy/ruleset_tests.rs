@@ -49,9 +49,19 @@ fn the_table_without_policies_lets_everything_through() {
         add map ingress6 map=verdict type=ipv6_addr
         add map egress6 map=verdict type=ipv6_addr
         add chain ingress
+        add chain node
         add chain forward hook=forward policy=accept prio=0 type=filter
         add rule forward ct state established,related accept
         add rule forward icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
+        add chain input hook=input policy=accept prio=0 type=filter
+        add rule input ct state established,related accept
+        add rule input icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
+        add rule input meta iifname skiff0 ip6 saddr fe80::/10 drop
+        add rule forward meta iifname skiff0 ip6 saddr fe80::/10 drop
+        add rule forward meta iifname skiff0 ip6 daddr fe80::/10 drop
+        add rule input jump node
+        add rule input ip saddr vmap @egress4
+        add rule input ip6 saddr vmap @egress6
         add rule forward ip saddr . ip daddr @loops4 accept
         add rule forward ip6 saddr . ip6 daddr @loops6 accept
         add rule forward ip saddr vmap @egress4
@@ -61,7 +71,7 @@ fn the_table_without_policies_lets_everything_through() {
         add rule ingress ip6 daddr vmap @ingress6
         add rule ingress accept
     "#]]
-    .assert_eq(&written(&rules(Vec::new(), Vec::new()).replacement()));
+    .assert_eq(&written(&of_node(&"t".into(), &Model::default(), Some("skiff0"), &[]).replacement()));
 }
 
 #[test]
@@ -172,6 +182,26 @@ fn the_ingress_has_its_own_source_address_only_while_that_is_needed() {
         expect![[r#"
             flush chain postrouting
             delete chain postrouting
+        "#]],
+    );
+}
+
+#[test]
+fn a_service_of_the_node_has_a_verdict_for_each_isolated_pod() {
+    let with = |allowed: &[&str], refused: &[&str]| {
+        let [allowed, refused] = [allowed, refused].map(|ips| ips.iter().map(|text| ip(text)).collect());
+        let dns = Listener { ip: Some(ip("fd00:43::a")), protocol: Protocol::Udp, port: 10_253, allowed, refused };
+        of_node(&"t".into(), &Model::default(), None, &[dns])
+    };
+    check(
+        &with(&[], &["10.42.0.5", "fd00:42::5"]),
+        &with(&["10.42.0.5", "fd00:42::5"], &[]),
+        expect![[r#"
+            add set node/fd00_43__a/udp/10253/allowed6 type=ipv6_addr
+            add element node/fd00_43__a/udp/10253/allowed6 { fd00:42::5 }
+            flush chain node
+            add rule node ip6 saddr @node/fd00_43__a/udp/10253/allowed6 ip6 daddr fd00:43::a meta l4proto udp th dport 10253 accept
+            delete set node/fd00_43__a/udp/10253/refused6
         "#]],
     );
 }

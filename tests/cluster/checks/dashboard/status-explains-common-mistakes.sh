@@ -4,7 +4,7 @@
 R=198.18.0.254; lab hosts $L 1; mkdir $D/empty
 background 0 python3 $CHECKS/registry.py $D/busybox.tar; background 0 python3 -m http.server -b $R -d $D/empty 5001
 echo "mirrors: {private.test: {endpoint: ['http://$R:5000']}, empty.test: {endpoint: ['http://$R:5001']}}" >$D/registries.yaml
-# No policy can block the built-in DNS server, so a pod stands in for CoreDNS.
+# A pod stands in for CoreDNS.
 up 1 --private-registry $D/registries.yaml --disable-default-registry-endpoint --disable coredns
 status() { on 1 skiff status --data-dir $D/1 "$@"; }
 
