@@ -44,6 +44,7 @@ use skiff_status::Process;
 /// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
     let args: Vec<OsString> = args.into_iter().collect();
+    skiff_config::service::find_with(skiff_host::ServerService::command);
     let mut task = skiff_config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
 
     match &task {

@@ -20,7 +20,7 @@ use skiff_store::{KeyRange, State};
 
 pub(super) const NO_SPARE_MACHINE: &str = "this machine has the cluster itself: run the drill on a spare machine";
 const TEXT: &str = "This server is a restore drill, and writes no snapshots or backups to the destination.\n\
-                    To make it the real cluster, delete this file and restart it.\n";
+                    To make it the real cluster, stop it, delete this file, and run `skiff server --cluster-reset`.\n";
 const NO_MOUNTS: &str = "cannot read the table of mounts";
 /// An automounter mounts a share only when somebody looks at it.
 const LOOK_PERIOD_MS: u16 = 1_000;

@@ -3,9 +3,8 @@
 mod choice;
 pub mod drill;
 mod keys;
-mod lineage;
+mod remote;
 mod restore;
-mod selection;
 mod site;
 mod source;
 
@@ -16,7 +15,7 @@ use choice::Mode;
 use lineage::Lineage;
 use restore::Purpose;
 use skiff_admin as admin;
-use skiff_backup::{self as backup, Ledger, Place};
+use skiff_backup::{self as backup, Ledger, Place, lineage};
 use skiff_cluster::snapshot::{PATH, SaveRequest, SaveResponse};
 use skiff_config::flags::{SaveFlags, SnapshotCommand};
 use skiff_config::{Reset, ServerConfig, snapshots};

@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::choice::{Access, Authorities, Choice, Existing, Mode, choose};
-use super::drill;
 use super::source::{Keys, OpenKeys, Snapshot, Source};
-use skiff_backup::Ledger;
+use super::{drill, remote};
+use skiff_backup::journal::Journal;
+use skiff_backup::lineage::Lineage;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
 use skiff_base::rand::{self, SystemRand};
@@ -21,7 +22,7 @@ use skiff_client::identity::Identity;
 use skiff_cluster::join::token_record;
 use skiff_cluster::{datastore, encryption};
 use skiff_config::{EncryptionConfig, restored, snapshots};
-use skiff_object::Timestamp;
+use skiff_object::{Object, Revision, Timestamp};
 use skiff_security::join::{JoinToken, SERVER};
 use skiff_security::pki::{self, Pki};
 use skiff_security::rotation;
@@ -75,6 +76,9 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
     // The disk may be a clone, and the other servers may still be running.
     let identity = pending.existing().and_then(ended);
     begin_incarnation(&mut pending, identity, data_dir)?;
+    if let Some(state) = pending.existing().cloned() {
+        rename_drivers(&mut pending, &state, data_dir)?;
+    }
 
     let done = pending.keep_state(&seal, &*SystemRand::shared());
     report(done.context("cannot reset the cluster")?);
@@ -121,8 +125,7 @@ pub async fn replace_state(
         refuse(choose(mode, Existing::Nothing, authorities, access), source)?;
     }
     eprintln!("[2/3] opening the store in {}", server_dir.display());
-    let rules = source.rules()?.or(snapshot.keys.rules()?);
-    let mut pending = lock(&server_dir, &source.seal(&snapshot.keys, rules).await?)?;
+    let mut pending = lock(&server_dir, &seal_for(source, snapshot).await?)?;
     let choice = choose(mode, Existing::of(pending.existing(), &snapshot.state), authorities, access);
     refuse(choice, source)?;
 
@@ -153,6 +156,7 @@ pub async fn replace_state(
         identity.inherit(replaced);
     }
     begin_incarnation(&mut pending, identity, &source.data_dir)?;
+    rename_drivers(&mut pending, &snapshot.state, &source.data_dir)?;
 
     eprintln!("[3/3] writing {} objects", snapshot.state.len());
     let done = pending.replace_state(snapshot.state.clone(), &kept, &seal, &*SystemRand::shared());
@@ -162,7 +166,8 @@ pub async fn replace_state(
 
     report(done);
     if drill::is_drill(&source.data_dir)? {
-        note += "\nthis server is a restore drill: it writes no snapshots or backups to the destination";
+        note += "\nthis server is a restore drill: it writes no snapshots or backups to the destination, and uses no \
+                 NFS, iSCSI or CSI volumes";
     }
     Ok(note)
 }
@@ -175,13 +180,54 @@ fn ended(state: &State) -> Option<Identity> {
 /// Makes the new state the successor of `identity`. A state without one becomes a new cluster at its first start.
 fn begin_incarnation(pending: &mut PendingReset, identity: Option<Identity>, data_dir: &Path) -> Result<()> {
     let Some(identity) = identity else { return Ok(()) };
-    Ledger::discard(&snapshots::ledger(data_dir))?;
-
     let id = rand::uuid(&*SystemRand::shared());
     let record = identity.record_of_next(&id, Timestamp::from_secs(encryption::now_secs()));
     let payload = Payload::find(record.to_string()).context("the record of the incarnation has no resource version")?;
     pending.add(Identity::record_key(), payload);
+
+    let next = Identity::read(Object::new(Identity::record_key(), Revision(0), record.to_string().into()).meta());
+    Ok(Journal::begin_incarnation(&snapshots::ledger(data_dir), Lineage::at(&next, Revision(0)))?)
+}
+
+/// Hides the volumes of `state` from their drivers in a drill, and gives them back otherwise.
+fn rename_drivers(pending: &mut PendingReset, state: &State, data_dir: &Path) -> Result<()> {
+    for (key, tree) in remote::renamed(state, Purpose::of(drill::is_drill(data_dir)?)) {
+        let payload = Payload::find(tree.to_string()).with_context(|| format!("{key} has no resource version"))?;
+        pending.add(key, payload);
+    }
     Ok(())
+}
+
+/// Whether the store has no state, as when a server has lost its files and waits for the others.
+pub(super) async fn is_blank(source: &Source, snapshot: &Snapshot) -> Result<bool> {
+    let db = source.server_dir().join("db");
+    let has_files = |dir: &str| std::fs::read_dir(db.join(dir)).is_ok_and(|mut files| files.next().is_some());
+    if has_files("snapshots") || db.join("checkpoint/state").exists() {
+        return Ok(false);
+    }
+
+    // Such a server gets its state as a snapshot of the store, and holds the lock while it waits.
+    if db.join("joined").exists() {
+        return Ok(true);
+    }
+    // A founder has its state in the log at first. If the store is locked, the founder is running.
+    let pending = lock(&source.server_dir(), &seal_for(source, snapshot).await?);
+    Ok(pending.is_ok_and(|pending| pending.existing().is_none_or(State::is_empty)))
+}
+
+/// Fails if a store that seemed blank has files that were moved aside, with a state that may be newer than `snapshot`.
+pub(super) async fn refuse_surviving_state(source: &Source, snapshot: &Snapshot) -> Result<()> {
+    let pending = lock(&source.server_dir(), &seal_for(source, snapshot).await?)?;
+    ensure!(
+        pending.existing().is_none_or(State::is_empty),
+        "this server still has a state of the cluster, which may be newer than the snapshot. If the other servers are \
+         lost, run `skiff server --cluster-reset`. To go back to the snapshot, run `skiff snapshot restore`"
+    );
+    Ok(())
+}
+
+async fn seal_for(source: &Source, snapshot: &Snapshot) -> Result<SealRef> {
+    source.seal(&snapshot.keys, source.rules()?.or(snapshot.keys.rules()?)).await
 }
 
 fn lock(server_dir: &Path, seal: &SealRef) -> Result<PendingReset> {

@@ -3,20 +3,23 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::choice::{Access, Authorities, Mode};
 use super::drill;
-use super::lineage::Lineage;
 use super::restore::{self, Purpose, refuse_incomplete};
-use super::selection::{Candidate, Content, choose};
 use super::source::{Bucket, Location, Snapshot, Source};
 use skiff_apiserver::admission::node_restriction::SERVER_LABEL;
+use skiff_backup::journal::Journal;
+use skiff_backup::lineage::{Lineage, Saved, Stamp};
 use skiff_backup::name::Name;
 use skiff_backup::repositories::Destination;
+use skiff_backup::selection::{Candidate, choose};
 use skiff_config::site::SiteFlags;
+use skiff_config::snapshots;
 use skiff_object::kind::NODE;
 use skiff_security::join::JoinToken;
 use skiff_store::KeyRange;
@@ -34,6 +37,8 @@ pub struct SiteSnapshot {
     purpose: Purpose,
     /// The data directory had its CAs or their successors before the restore.
     has_own_authorities: bool,
+    /// Its store has no state, until this snapshot is restored.
+    is_blank: AtomicBool,
 }
 
 /// The server that saved a snapshot.
@@ -50,6 +55,7 @@ pub struct Origin {
 /// What the first block of a snapshot tells.
 struct Header {
     lineage: Option<Lineage>,
+    stamp: Option<Stamp>,
     authority_hash: String,
     is_unlocked: bool,
 }
@@ -66,6 +72,10 @@ impl SiteSnapshot {
 
         let mut folders = Vec::from_iter(from.folder.snapshot_dir.is_some().then(|| source.folder.clone()));
         if let Destination::Directory(dir) = flags.site.destination()? {
+            // Otherwise an older snapshot in --snapshot-dir would pass for the newest.
+            if flags.snapshot.is_none() {
+                std::fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))?;
+            }
             folders.push(dir);
         }
         let locations = match &flags.snapshot {
@@ -80,19 +90,27 @@ impl SiteSnapshot {
         let at = choose(&candidates)?;
         let location = locations[at].clone();
         let snapshot = source.read_at(&location).await.map_err(|error| {
-            let damaged = candidates.remove(at).name;
-            candidates.retain(|other| other.name != damaged);
+            let damaged = candidates.remove(at);
+            candidates.retain(|other| other.name() != damaged.name());
             match choose(&candidates) {
                 Ok(next) => {
-                    anyhow::anyhow!("{error:#}. To restore an older snapshot, set --snapshot {}", candidates[next].name)
+                    anyhow::anyhow!(
+                        "{error:#}. To restore an older snapshot, set --snapshot {}",
+                        candidates[next].name()
+                    )
                 }
                 Err(_) => error,
             }
         })?;
 
+        let has_own_authorities = restore::authorities(&source.server_dir(), &snapshot) == Authorities::Own;
+        let has_store = skiff_cluster::datastore::has_embedded(&source.server_dir());
+        let is_blank = has_own_authorities && has_store && restore::is_blank(&source, &snapshot).await?;
+
         let found = Self {
             origin: origin_of(&snapshot, name_of(location.path())),
-            has_own_authorities: restore::authorities(&source.server_dir(), &snapshot) == Authorities::Own,
+            has_own_authorities,
+            is_blank: AtomicBool::new(is_blank),
             purpose: Purpose::of(flags.drill),
             source,
             location,
@@ -100,8 +118,8 @@ impl SiteSnapshot {
         };
         found.check(&candidates[at])?;
         for other in &candidates {
-            if let Content::Unknown(error) = &other.content {
-                eprintln!("warning: {error}; by its name, it is an older one");
+            if let Candidate::Unreadable { why, .. } = other {
+                eprintln!("warning: {why}; by its name, it is an older one");
             }
         }
         Ok(found)
@@ -109,11 +127,9 @@ impl SiteSnapshot {
 
     fn check(&self, chosen: &Candidate) -> Result<()> {
         let lineage = Lineage::of(&self.snapshot.state);
-        ensure!(
-            matches!(&chosen.content, Content::Unlocked(expected) if lineage.as_ref() == Some(expected)),
-            "{} has changed while it was read: run the command again",
-            chosen.name
-        );
+        let Some(chosen) = chosen.unlocked().filter(|expected| lineage.as_ref() == Some(&expected.lineage)) else {
+            bail!("{} has changed while it was read: run the command again", chosen.name());
+        };
 
         let data_dir = &self.source.data_dir;
         let is_drill = drill::is_drill(data_dir)?;
@@ -124,6 +140,18 @@ impl SiteSnapshot {
                 "this machine has a restore drill: add --drill to continue it. For a real restore, stop the server and move {} away",
                 self.source.server_dir().display()
             ),
+        }
+
+        // The original of a drill is expected to go on.
+        if self.purpose == Purpose::Recovery && self.is_restored() {
+            let here = Journal::read(&snapshots::ledger(data_dir))?.and_then(|journal| journal.lineage);
+            ensure!(
+                here.is_none_or(|here| here.continues(&chosen.lineage)),
+                "this machine has a copy of the cluster that lacks the changes in {}. To restore that snapshot, first \
+                 remove the copy with `skiff uninstall` and install skiff again. To go on with the copy, run \
+                 `skiff restore --step volumes`",
+                chosen.name
+            );
         }
         Ok(())
     }
@@ -139,13 +167,19 @@ impl SiteSnapshot {
     /// Whether the data directory has this cluster already. Its state may be newer than any snapshot then.
     pub fn is_restored(&self) -> bool {
         let dir = self.source.server_dir();
-        self.has_own_authorities && skiff_cluster::datastore::has_embedded(&dir) && refuse_incomplete(&dir).is_ok()
+        let has_state = skiff_cluster::datastore::has_embedded(&dir) && !self.is_blank.load(Ordering::Relaxed);
+        self.has_own_authorities && has_state && refuse_incomplete(&dir).is_ok()
     }
 
     /// The server must be stopped.
     pub async fn restore(&self) -> Result<()> {
         let Self { source, snapshot, purpose, .. } = self;
+        if self.is_blank.load(Ordering::Relaxed) && refuse_incomplete(&source.server_dir()).is_ok() {
+            restore::refuse_surviving_state(source, snapshot).await?;
+        }
+
         let note = restore::replace_state(source, self.file(), snapshot, Mode::OwnCluster, *purpose).await?;
+        self.is_blank.store(false, Ordering::Relaxed);
         if self.origin.servers.len() > 1 && *purpose == Purpose::Recovery {
             println!("{}", restore::OTHERS_JOIN_AGAIN);
         }
@@ -180,34 +214,41 @@ async fn examine(source: &Source, locations: &[Location], secret: &str) -> Vec<C
 
     let mut candidates = Vec::new();
     for (at, (location, header)) in locations.iter().zip(headers).enumerate() {
-        let content = match header {
+        let name = name_of(location.path()).to_owned();
+        let candidate = match header {
             Err(error) => Err(error),
-            Ok(Some(Header { lineage: Some(lineage), is_unlocked: true, .. })) => Ok(Content::Unlocked(lineage)),
-            Ok(Some(Header { lineage: Some(lineage), .. })) => Ok(Content::Locked(lineage)),
+            Ok(Some(Header { lineage: Some(lineage), stamp, is_unlocked, .. })) => {
+                Ok(candidate(Saved { name: name.clone(), lineage, stamp }, is_unlocked))
+            }
             Ok(Some(header)) if own_authorities.contains(&header.authority_hash) => read_whole(source, location).await,
             // Another cluster's encryption at rest makes it unreadable.
-            Ok(_) if at < STRANGERS_READ_MAX => Ok(read_whole(source, location).await.unwrap_or(Content::Foreign)),
-            Ok(_) => Ok(Content::Foreign),
+            Ok(_) if at < STRANGERS_READ_MAX => {
+                Ok(read_whole(source, location).await.unwrap_or(Candidate::Foreign { name: name.clone() }))
+            }
+            Ok(_) => Ok(Candidate::Foreign { name: name.clone() }),
         };
-        let content = content.unwrap_or_else(|error| Content::Unknown(format!("{error:#}")));
-        candidates.push(Candidate { name: name_of(location.path()).to_owned(), content });
+        candidates.push(candidate.unwrap_or_else(|error| Candidate::Unreadable { name, why: format!("{error:#}") }));
     }
     candidates
 }
 
 async fn header(source: &Source, location: &Location, secret: &str) -> Result<Option<Header>> {
-    let Some(sealed) = source.read_header(location).await? else { return Ok(None) };
+    let Some((sealed, stamp)) = source.read_header(location).await? else { return Ok(None) };
     let is_unlocked = sealed.open(secret)?.is_some();
-    Ok(Some(Header { lineage: sealed.lineage, authority_hash: sealed.authority_hash, is_unlocked }))
+    Ok(Some(Header { lineage: sealed.lineage, stamp, authority_hash: sealed.authority_hash, is_unlocked }))
 }
 
 /// For the snapshots of earlier versions, whose first block has no lineage.
-async fn read_whole(source: &Source, location: &Location) -> Result<Content> {
+async fn read_whole(source: &Source, location: &Location) -> Result<Candidate> {
     let snapshot = source.read_at(location).await?;
     let lineage = Lineage::of(&snapshot.state);
     let lineage = lineage.with_context(|| format!("{} has no namespace kube-system", location.path().display()))?;
     let is_unlocked = restore::access(source, &snapshot.keys) == Access::GivenToken;
-    Ok(if is_unlocked { Content::Unlocked(lineage) } else { Content::Locked(lineage) })
+    Ok(candidate(Saved { name: name_of(location.path()).to_owned(), lineage, stamp: None }, is_unlocked))
+}
+
+fn candidate(saved: Saved, is_unlocked: bool) -> Candidate {
+    if is_unlocked { Candidate::Unlocked(saved) } else { Candidate::Locked(saved) }
 }
 
 fn origin_of(snapshot: &Snapshot, file: &str) -> Origin {

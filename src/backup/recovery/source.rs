@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow};
 
 use super::keys::{ClusterKeys, SealedKeys};
+use skiff_backup::lineage::{Header, Stamp};
 use skiff_backup::s3::{S3, S3Config};
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
@@ -134,7 +135,7 @@ impl Source {
     }
 
     /// The first block of a snapshot, without downloading the rest. `None` for the snapshots of early versions.
-    pub async fn read_header(&self, location: &Location) -> Result<Option<SealedKeys>> {
+    pub async fn read_header(&self, location: &Location) -> Result<Option<(SealedKeys, Option<Stamp>)>> {
         let start = self.fetch(location, Some(START_BYTES)).await?;
         let mut header = store::read_snapshot_keys(&start.path);
         if header.is_err() && start.is_download {
@@ -143,7 +144,8 @@ impl Source {
         }
 
         let header = header.with_context(|| format!("cannot read the snapshot {}", location.path().display()))?;
-        header.map(|bytes| SealedKeys::parse(&bytes)).transpose()
+        let Some(bytes) = header else { return Ok(None) };
+        Ok(Some((SealedKeys::parse(&bytes)?, Header::parse(&bytes).and_then(|header| header.stamp))))
     }
 
     /// What a user means by `file`.

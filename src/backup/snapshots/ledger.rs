@@ -1,33 +1,38 @@
-//! The snapshots that this server has saved in this incarnation of its cluster. No other snapshot is ever deleted.
+//! The snapshots that this server has saved. Retention counts these, and no others.
 //!
 //! Directory and bucket may be shared with other servers, with other clusters and with copies of this one, all with the
 //! same node name. So a snapshot gets a name that nobody else chooses, and is listed here before it is written.
 //!
 //! ```text
 //! INCARNATION
-//! PREFIX FILE       one line for each snapshot, in the order in which they were saved
+//! PREFIX FILE [inherited]    one line for each snapshot, in the order in which they were saved
 //! ```
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use crate::lineage::Lineage;
 use crate::name::Name;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
 
 /// Beyond this, the oldest snapshots are forgotten, and so kept.
 const ENTRIES_MAX: usize = 10_000;
+/// Version 0.4.0 reads this as a part of the name, and so deletes no such snapshot.
+const INHERITED: &str = " inherited";
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Ledger {
     incarnation: String,
     entries: Vec<Entry>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
     prefix: String,
     file: String,
+    /// An ancestor has saved it. This disk may be a clone, so only the copy on it is this server's.
+    is_inherited: bool,
 }
 
 /// Where a snapshot lies.
@@ -46,11 +51,15 @@ impl Ledger {
         let mut lines = text.lines();
         let incarnation = lines.next().unwrap_or_default().to_owned();
         let entries = lines.filter_map(|line| line.split_once(' '));
-        let entries = entries.map(|(prefix, file)| Entry { prefix: prefix.to_owned(), file: file.to_owned() });
+        let entries = entries.map(|(prefix, rest)| Entry {
+            prefix: prefix.to_owned(),
+            file: rest.trim_end_matches(INHERITED).to_owned(),
+            is_inherited: rest.ends_with(INHERITED),
+        });
         Ok(Self { incarnation, entries: entries.collect() })
     }
 
-    /// For a restore, after which the snapshots of the data directory are those of an ancestor.
+    /// Makes the server forget its snapshots, which then stay.
     pub fn discard(base: &Path) -> Result<(), FileError> {
         fs::remove_if_exists(&path(base))
     }
@@ -59,7 +68,8 @@ impl Ledger {
     pub fn owns(&self, file: &str, place: Place) -> bool {
         // Under a name without a tag, the destination may have what another server saved in the same second.
         let is_certain = place == Place::Folder || Name::parse(file).is_some_and(|name| name.is_unique());
-        is_certain && self.entries.iter().any(|entry| entry.file == file)
+        let mut entries = self.entries.iter().filter(|entry| place == Place::Folder || !entry.is_inherited);
+        is_certain && entries.any(|entry| entry.file == file)
     }
 
     /// The own ones among the files `there` with this prefix, except for the `keep` that were saved last. An empty prefix
@@ -77,6 +87,24 @@ impl Ledger {
         Self { incarnation: incarnation.to_owned(), entries: Vec::new() }
     }
 
+    /// The ledger of the incarnation of `lineage`. It inherits the snapshots of an ancestor, but not of another cluster.
+    #[must_use]
+    pub fn continued_by(mut self, lineage: &Lineage) -> Self {
+        if self.is_of(&lineage.incarnation) {
+            return self;
+        }
+        if !lineage.ancestors.contains_key(&self.incarnation) {
+            self.entries.clear();
+        }
+        self.entries.iter_mut().for_each(|entry| entry.is_inherited = true);
+        Self { entries: self.entries, ..Self::new(&lineage.incarnation) }
+    }
+
+    /// For a folder that the ancestor may still use.
+    pub(crate) fn forget_inherited(&mut self) {
+        self.entries.retain(|entry| !entry.is_inherited);
+    }
+
     pub(crate) fn is_of(&self, incarnation: &str) -> bool {
         self.incarnation == incarnation
     }
@@ -90,7 +118,7 @@ impl Ledger {
         if self.entries.len() >= ENTRIES_MAX {
             self.entries.remove(0);
         }
-        self.entries.push(Entry { prefix: prefix.to_owned(), file });
+        self.entries.push(Entry { prefix: prefix.to_owned(), file, is_inherited: false });
     }
 
     /// Forgets the snapshots with this prefix for which `is_gone` holds.
@@ -100,8 +128,10 @@ impl Ledger {
 
     /// A full disk must not stop snapshots to another one. The next write includes what this one could not store.
     pub(crate) fn write(&self, base: &Path) {
-        let lines: String = self.entries.iter().map(|entry| format!("{} {}\n", entry.prefix, entry.file)).collect();
-        let text = format!("{}\n{lines}", self.incarnation);
+        let mut text = format!("{}\n", self.incarnation);
+        for Entry { prefix, file, is_inherited } in &self.entries {
+            text += &format!("{prefix} {file}{}\n", if *is_inherited { INHERITED } else { "" });
+        }
         if let Err(error) = fs::write_atomic(&path(base), text.as_bytes(), 0o600) {
             tracing::warn!(error = %ErrorChain(&error), "cannot record this server's snapshots");
         }

@@ -1,23 +1,32 @@
 //! Snapshots of the whole state, on a schedule, in a directory and in an S3-compatible bucket.
 //!
 //! A snapshot gets its name when it is complete. One in a bucket is read back and compared. Old snapshots are deleted
-//! only after a new one is safe. A failure leaves existing snapshots alone, and the next scheduled one is the retry.
+//! only after a new one is safe. A failure leaves existing snapshots alone, and is retried.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
 
+mod destination;
+pub mod journal;
 mod ledger;
+pub mod lineage;
 pub mod name;
 pub mod repositories;
-mod retention;
+pub mod retention;
 pub mod s3;
 mod schedule;
+pub mod selection;
+pub mod survey;
+pub mod timetable;
 mod volumes;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
-use name::Name;
+use destination::Look;
+use journal::Journal;
+use lineage::Header;
 use parking_lot::Mutex;
 use repositories::Repositories;
 use s3::{S3, S3Config, S3Error};
@@ -30,6 +39,7 @@ use skiff_object::cron::Schedule;
 use skiff_object::zone::Zone;
 use skiff_security::random_bytes;
 use skiff_store::{SnapshotError, State, Store};
+use survey::Order;
 
 pub use ledger::{Ledger, Place};
 
@@ -109,6 +119,7 @@ pub struct SavedSnapshot {
 
 /// Takes snapshots of a store.
 pub struct Backup {
+    this: Weak<Self>,
     store: Store,
     keys: Box<dyn KeySource>,
     clock: ClockRef,
@@ -120,6 +131,10 @@ pub struct Backup {
     repositories: OnceLock<Arc<Repositories>>,
     /// Held while a snapshot is saved, or old ones are deleted.
     ledger: tokio::sync::Mutex<Ledger>,
+    journal: Mutex<Journal>,
+    /// The snapshots that this process has read, for each [`Place`]. `None` for a damaged one.
+    headers: [tokio::sync::Mutex<HashMap<String, Option<Header>>>; 2],
+    diverged: Mutex<Vec<String>>,
     former_nodes: Mutex<Vec<String>>,
     failure: Mutex<Option<String>>,
     /// Asks the schedule for a snapshot ahead of its time.
@@ -135,7 +150,9 @@ impl Backup {
         config: Config,
     ) -> Result<Arc<Self>, S3Error> {
         let s3 = config.s3.clone().map(|settings| S3::new(settings, clock.clone())).transpose()?;
-        Ok(Arc::new(Self {
+        let journal = stored_journal(&config);
+        Ok(Arc::new_cyclic(|this| Self {
+            this: this.clone(),
             store,
             keys,
             clock,
@@ -145,26 +162,45 @@ impl Backup {
             repositories: OnceLock::new(),
             ledger: tokio::sync::Mutex::default(),
             former_nodes: Mutex::default(),
-            failure: Mutex::default(),
+            failure: Mutex::new(journal.failure.as_ref().and_then(|failure| failure.message.clone())),
+            journal: Mutex::new(journal),
+            headers: Default::default(),
+            diverged: Mutex::default(),
             wanted: tokio::sync::Notify::new(),
         }))
     }
 
-    /// Copies snapshots beside the repositories, so that their directory and the token restore the site. Does nothing if
-    /// snapshots go to a bucket.
+    /// Copies snapshots beside the repositories, so that their directory and the token restore the site. There are no
+    /// copies if snapshots go to a bucket.
     pub fn copy_beside(&self, repositories: Arc<Repositories>) {
+        let _ = repositories.snapshots.set(self.this.clone());
         if self.s3.is_none() {
             let _ = self.repositories.set(repositories);
         }
     }
 
-    /// Why the last scheduled snapshot of this process failed, unless a snapshot has succeeded since.
+    /// Why the last scheduled snapshot failed, unless a snapshot has succeeded since.
     pub fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
     }
 
     fn set_failure(&self, failure: Option<String>) {
         *self.failure.lock() = failure;
+    }
+
+    /// Changes the journal, and stores it if that makes a difference.
+    fn note<T>(&self, change: impl FnOnce(&mut Journal) -> T) -> T {
+        let mut journal = self.journal.lock();
+        let before = journal.clone();
+        let result = change(&mut journal);
+        if *journal != before {
+            journal.store(&self.config.ledger);
+        }
+        result
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_nanos(self.clock.wall_nanos())
     }
 
     /// Saves a snapshot with this prefix.
@@ -177,34 +213,46 @@ impl Backup {
         fs::private_dir(folder)?;
         self.check_space(folder)?;
 
-        let secs = Timestamp::from_nanos(self.clock.wall_nanos()).as_secs();
-        let mut name = Name::new(prefix, &self.node, secs, self.config.compress).with_tag(hex(&random_bytes::<6>()));
-        while ledger.series(prefix).filter_map(|file| Name::parse(file)).any(|other| other.is_like(&name)) {
-            name.secs += 1; // the names of one series sort in the order in which they were saved
-        }
-        let path = folder.join(name.file());
+        let Look { survey, is_level } = self.look(ledger).await.unwrap_or_default();
 
         // The keys are read after the state, so that they include the one that encrypts it.
         let export = self.store.export();
+        let incarnation = lineage::Lineage::of(export.state()).map(|own| own.incarnation).unwrap_or_default();
         let keys = self.keys.sealed_for(export.state()).await.map_err(BackupError::Keys)?;
 
+        let tag = hex(&random_bytes::<6>());
+        let order = Order {
+            prefix,
+            node: &self.node,
+            tag: &tag,
+            is_compressed: self.config.compress,
+            is_scheduled: prefix == self.config.name || prefix == volumes::RULE.prefix,
+            server: self.store.id(),
+            now: self.now(),
+        };
         // First, so that a crash leaves no file that nobody would delete.
-        ledger.add(prefix, name.file());
+        let (file, stamp) = self.note(|journal| survey.enter(&order, ledger, journal));
         ledger.write(&self.config.ledger);
+        let path = folder.join(&file);
         let export = export.without(&self.keys.sealed_objects());
-        let revision = export.write(path.clone(), self.config.compress, keys).await?.0;
+        let revision = export.write(path.clone(), self.config.compress, Header::stamped(keys, stamp)).await?.0;
 
         let bytes = std::fs::metadata(&path).map_or(0, |data| data.len());
         tracing::info!(path = %path.display(), bytes, revision, "saved a snapshot");
         let mut taken = SavedSnapshot { path, bytes, revision, url: None };
         if let Some(s3) = &self.s3 {
             let failed = |source| BackupError::Upload { path: taken.path.clone(), source };
-            taken.url = Some(s3.put(&taken.path, &name.file()).await.map_err(failed)?);
+            taken.url = Some(s3.put(&taken.path, &file).await.map_err(failed)?);
             tracing::info!(url = taken.url, bytes, "uploaded the snapshot");
         }
-        let copied = self.copy(&taken, &name.file()).await;
+        let copied = self.copy(&taken, &file).await;
         copied.map_err(|source| BackupError::Copy { path: taken.path.clone(), source: Box::new(source) })?;
+
         self.set_failure(None);
+        self.note(|journal| {
+            journal.failure = None;
+            journal.count_delivery(&incarnation, stamp, is_level, order.now);
+        });
         Ok(taken)
     }
 
@@ -219,35 +267,6 @@ impl Backup {
         directory.copy_in(name, taken.path.clone(), taken.bytes).await
     }
 
-    /// Saves a scheduled snapshot. Errors are logged.
-    async fn take_scheduled(&self) {
-        if self.store.is_outside() {
-            return; // a joining server does not have the cluster's state yet
-        }
-        self.free_space().await;
-
-        let mut ledger = self.ledger().await;
-        let taken = self.take_into(&mut ledger, &self.config.name).await;
-        if let Err(error) = &taken {
-            tracing::error!(error = %ErrorChain(error), "scheduled snapshot failed");
-            self.set_failure(Some(ErrorChain(error).to_string()));
-        }
-
-        match &taken {
-            Ok(_) => self.prune(&mut ledger, self.scheduled_rule()).await,
-            // An unreachable bucket must not fill the disk.
-            Err(BackupError::Upload { .. } | BackupError::Copy { .. }) => {
-                self.prune_folder(&ledger, self.scheduled_rule())
-            }
-            Err(_) => (),
-        }
-
-        let Ok(taken) = &taken else { return };
-        for warning in warnings(taken.bytes, self.config.keep_bytes, free_bytes(&self.config.folder)) {
-            tracing::warn!(folder = %self.config.folder.display(), "{warning}");
-        }
-    }
-
     /// Assumes the uncompressed size, because the store often uses the same disk.
     fn check_space(&self, folder: &Path) -> Result<(), BackupError> {
         let needed = self.store.state().object_bytes() + SPARE_BYTES;
@@ -256,6 +275,18 @@ impl Backup {
             _ => Ok(()), // if the free space is unknown, writing will fail
         }
     }
+}
+
+/// Without a journal, the last scheduled snapshot of an earlier version tells what is due.
+fn stored_journal(config: &Config) -> Journal {
+    let stored = Journal::read(&config.ledger).inspect_err(|error| {
+        tracing::warn!(error = %ErrorChain(error), "cannot read the state of this server's snapshots");
+    });
+    stored.ok().flatten().unwrap_or_else(|| {
+        let ledger = Ledger::read(&config.ledger).ok();
+        let last = ledger.and_then(|ledger| name::Name::parse(ledger.series(&config.name).last()?));
+        Journal { since: last.map(|name| Timestamp::from_secs(name.secs)), ..Journal::default() }
+    })
 }
 
 /// Problems that will soon prevent snapshots.

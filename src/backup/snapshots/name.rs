@@ -1,6 +1,7 @@
 //! Names of snapshots: `PREFIX-NODE-SECONDS.TAG.snapshot`, or `.snapshot.gz` if compressed.
 //!
 //! The tag is random, so that servers with one node name never choose the same file. Earlier versions had none.
+//! It ends with `.SEQUENCE` if the time does not tell the order of saving, so that a damaged file keeps its place.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,13 @@ impl Name {
 
     pub(crate) fn with_tag(self, tag: String) -> Self {
         Self { tag: Some(tag), ..self }
+    }
+
+    /// The place of the snapshot `file` in the order of saving, as far as its name tells.
+    pub(crate) fn sequence_of(file: &str) -> Option<i64> {
+        let name = Self::parse(file)?;
+        let sequence = name.tag.as_ref().and_then(|tag| tag.split_once('.')?.1.parse().ok());
+        Some(sequence.unwrap_or(name.secs))
     }
 
     /// Whether no other server can have chosen this name.

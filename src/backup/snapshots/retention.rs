@@ -1,19 +1,18 @@
-//! Deletes old snapshots, and only those that the [`Ledger`] has.
+//! Deletes old snapshots: those that the [`Ledger`] has, and the orphans that a survey finds.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::destination::Shelf;
 use crate::ledger::{self, Ledger, Place};
 use crate::name::{self, Name, Retention};
-use crate::s3::Depth;
 use crate::{Backup, entries, files, repositories, volumes};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_client::identity::Identity;
 
 /// How many snapshots with one prefix stay.
 #[derive(Clone, Copy)]
-pub(crate) struct Rule<'a> {
+pub struct Rule<'a> {
     pub prefix: &'a str,
     pub keep: usize,
     pub keep_bytes: u64,
@@ -28,19 +27,33 @@ impl Backup {
     /// Locks the ledger, which also keeps out other snapshots.
     pub(crate) async fn ledger(&self) -> tokio::sync::MutexGuard<'_, Ledger> {
         let mut ledger = self.ledger.lock().await;
-        let identity = {
-            let state = self.store.state();
-            Identity::find(|key| state.get(key))
-        };
-        let Some(identity) = identity.filter(|identity| !ledger.is_of(identity.incarnation())) else { return ledger };
-
-        let stored = Ledger::read(&self.config.ledger).inspect_err(|error| {
-            tracing::warn!(error = %ErrorChain(error), "cannot read which snapshots are this server's; keeping all");
-        });
-        let stored = stored.ok().filter(|stored| stored.is_of(identity.incarnation()));
-        *ledger = stored.unwrap_or_else(|| Ledger::new(identity.incarnation()));
-        self.adopt(&mut ledger).await;
+        self.follow_incarnation(&mut ledger).await;
         ledger
+    }
+
+    /// Makes `ledger` that of the present incarnation.
+    pub(crate) async fn follow_incarnation(&self, ledger: &mut Ledger) {
+        let Some(own) = self.lineage().filter(|own| !ledger.is_of(&own.incarnation)) else { return };
+
+        let stored = Ledger::read(&self.config.ledger).unwrap_or_else(|error| {
+            tracing::warn!(error = %ErrorChain(&error), "cannot read which snapshots are this server's; keeping all");
+            Ledger::default()
+        });
+        *ledger = stored.continued_by(&own);
+        if !self.has_private_folder() {
+            ledger.forget_inherited();
+        }
+        self.adopt(ledger).await;
+
+        self.note(|journal| {
+            journal.lineage.take_if(|known| known.incarnation != own.incarnation);
+            journal.lineage.get_or_insert(own);
+        });
+    }
+
+    /// Nobody else writes into this server's data directory.
+    fn has_private_folder(&self) -> bool {
+        self.config.folder.parent() == self.config.ledger.parent()
     }
 
     /// Adds the snapshots that an earlier version saved on this server. Their content is the proof: it has the IDs of
@@ -101,24 +114,51 @@ impl Backup {
         ledger: &Ledger,
         rule: Rule<'_>,
     ) -> Result<BTreeSet<String>, repositories::Error> {
-        let directory = self.copies().await?;
-        let there = match (&self.s3, directory) {
-            (Some(s3), _) => s3.list().await?.into_iter().map(|item| (item.name, item.bytes)).collect(),
-            (None, Some(directory)) => directory.list("", Depth::Children).await?.files,
-            (None, None) => Vec::new(),
-        };
+        let shelf = self.destination().await?;
+        if shelf.place() == Place::Folder {
+            return Ok(BTreeSet::new());
+        }
 
-        let mut left: BTreeSet<String> = there.iter().map(|(name, _)| name.clone()).collect();
-        for old in expired(ledger, Rule { keep_bytes: u64::MAX, ..rule }, Place::Destination, there) {
-            if let Some(s3) = &self.s3 {
-                s3.delete(&old).await?;
-            } else if let Some(directory) = directory {
-                directory.delete(&old).await?;
-            }
-            tracing::info!(name = old, "deleted an old snapshot at the destination");
+        let mut left: BTreeSet<String> = self.list(shelf).await?.into_iter().collect();
+        // The limit of the size is for this server's disk.
+        let there = left.iter().map(|name| (name.clone(), 0)).collect();
+        for old in expired(ledger, rule, Place::Destination, there) {
+            self.delete_from(shelf, &old).await?;
             left.remove(&old);
         }
         Ok(left)
+    }
+
+    /// Call it only when the destination has the newest snapshot.
+    pub(crate) async fn prune_orphans(&self, ledger: &Ledger) {
+        if self.journal.lock().quiet_before().is_none() {
+            return;
+        }
+
+        let destination = self.destination().await.ok().filter(|shelf| shelf.place() == Place::Destination);
+        for shelf in [destination, Some(Shelf::Folder)] {
+            let Some(shelf) = shelf else { continue };
+            let Some(survey) = self.survey(Some(shelf)).await else { continue };
+            let orphans = self.observe(ledger, |server| survey.orphans(server, shelf.place())).unwrap_or_default();
+            for name in orphans {
+                if let Err(error) = self.delete_from(shelf, &name).await {
+                    return tracing::warn!(error = %ErrorChain(&error), "cannot delete old snapshots");
+                }
+            }
+        }
+    }
+
+    async fn delete_from(&self, shelf: Shelf<'_>, name: &str) -> Result<(), repositories::Error> {
+        match shelf {
+            Shelf::Bucket(s3) => s3.delete(name).await?,
+            Shelf::Directory(directory) => directory.delete(name).await?,
+            Shelf::Folder => {
+                self.delete(name);
+                return Ok(());
+            }
+        }
+        tracing::info!(name, "deleted an old snapshot at the destination");
+        Ok(())
     }
 
     pub(crate) fn delete(&self, name: &str) {
@@ -134,8 +174,7 @@ impl Backup {
         let ledger = self.ledger().await;
         let folder = &self.config.folder;
 
-        // Nobody else writes into this server's data directory.
-        let is_private = folder.parent() == self.config.ledger.parent();
+        let is_private = self.has_private_folder();
         for file in entries(folder) {
             let is_listed = file.strip_suffix(".partial").is_some_and(|name| ledger.owns(name, Place::Folder));
             if is_listed || (is_private && name::is_partial_of(&file, &self.node)) {
@@ -151,7 +190,7 @@ impl Backup {
 }
 
 /// The files in `place` that `rule` does not keep. The one that was saved last stays, whatever the clock said.
-fn expired(ledger: &Ledger, rule: Rule<'_>, place: Place, mut there: Vec<(String, u64)>) -> Vec<String> {
+pub fn expired(ledger: &Ledger, rule: Rule<'_>, place: Place, mut there: Vec<(String, u64)>) -> Vec<String> {
     let saved: BTreeSet<String> = ledger.series(rule.prefix).cloned().collect();
     there.retain(|(file, _)| saved.contains(file) && ledger.owns(file, place));
 

@@ -4,7 +4,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Backup, SnapshotSchedule};
+use super::journal::{Failure, Journal};
+use super::timetable::History;
+use super::{Backup, BackupError, SnapshotSchedule, free_bytes, warnings};
+use skiff_base::backoff::Backoff;
+use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_object::cron::Schedule;
@@ -12,6 +16,9 @@ use skiff_object::zone::Zone;
 
 /// Changes of the clock are noticed after this time at the latest.
 const SLEEP_MAX: Duration = Duration::from_secs(900);
+/// While the server has no cluster, or the destination does not answer.
+const START_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
+const JOIN_POLL: Duration = Duration::from_secs(1);
 
 impl FromStr for SnapshotSchedule {
     type Err = String;
@@ -27,7 +34,7 @@ impl FromStr for SnapshotSchedule {
 }
 
 impl Backup {
-    /// Saves snapshots on schedule until the scope stops.
+    /// Compares the destination with this server, and saves snapshots on schedule until the scope stops.
     pub fn start(self: &Arc<Self>, scope: &Scope) {
         scope.supervise_with("snapshots", self.clone(), |backup| {
             Box::pin(async {
@@ -37,6 +44,7 @@ impl Backup {
                 }
             })
         });
+        scope.supervise_with("destination of snapshots", self.clone(), |backup| Box::pin(backup.watch_destination()));
     }
 
     /// Adds a snapshot to the scheduled ones, without waiting for it. Does nothing if no schedule runs.
@@ -44,43 +52,102 @@ impl Backup {
         self.wanted.notify_one();
     }
 
-    async fn run_schedule(&self, schedule: &SnapshotSchedule) {
-        let mut since = self.now();
-        while let Some(due) = schedule.cron.next(since, &schedule.zone) {
-            match due_state(since, due, self.now()) {
-                DueState::Due => self.take_scheduled().await,
-                DueState::Waiting(left) => {
-                    if tokio::time::timeout(left.min(SLEEP_MAX), self.wanted.notified()).await.is_ok() {
-                        self.take_scheduled().await;
-                    }
-                    continue;
-                }
-                DueState::ClockSetBack => tracing::info!("the clock was set back; rescheduling the next snapshot"),
+    /// Looks until the destination has answered, and on while it has diverged, so that the report ends with its cause.
+    async fn watch_destination(&self) {
+        let mut failures = 0_u32;
+        loop {
+            let look = self.look(&mut *self.ledger().await).await;
+            failures = if look.is_some_and(|look| look.is_level) { 0 } else { failures.saturating_add(1) };
+            if failures > 0 {
+                tokio::time::sleep(START_RETRY.delay(failures)).await;
+                continue;
             }
-            since = self.now();
+
+            tokio::time::sleep(SLEEP_MAX).await;
+            while self.diverged.lock().is_empty() {
+                tokio::time::sleep(SLEEP_MAX).await;
+            }
+        }
+    }
+
+    async fn run_schedule(&self, schedule: &SnapshotSchedule) {
+        // A joining server does not have the cluster's state yet.
+        while self.store.is_outside() {
+            tokio::time::sleep(JOIN_POLL).await;
+        }
+        self.note(|journal| journal.since = journal.since.or(Some(self.now())));
+
+        loop {
+            let now = self.now();
+            let Some(next) = next_time(&self.journal.lock(), schedule, now) else { break };
+            let pause = next.since(now).min(SLEEP_MAX);
+            if pause.is_zero() || tokio::time::timeout(pause, self.wanted.notified()).await.is_ok() {
+                self.take_scheduled().await;
+            }
         }
         tracing::warn!("--snapshot-schedule-cron never matches: no snapshots are scheduled");
     }
 
-    fn now(&self) -> Timestamp {
-        Timestamp::from_nanos(self.clock.wall_nanos())
+    /// Saves a scheduled snapshot. Errors are logged.
+    pub(crate) async fn take_scheduled(&self) {
+        self.free_space().await;
+        let mut ledger = self.ledger().await;
+
+        // It counts as failed until it has succeeded, so that a snapshot that ends the process is not repeated at once.
+        let mut attempt = next_attempt(self.journal.lock().failure.as_ref(), self.config.schedule.as_ref(), self.now());
+        self.note(|journal| journal.failure = Some(attempt.clone()));
+        let taken = self.take_into(&mut ledger, &self.config.name).await;
+
+        let saved = match &taken {
+            Ok(taken) => Some(&taken.path),
+            Err(BackupError::Upload { path, .. } | BackupError::Copy { path, .. }) => Some(path),
+            Err(_) => None,
+        };
+        if let Some(path) = saved {
+            // Otherwise the retries of one outage would push out all older snapshots.
+            attempt.file.iter().for_each(|replaced| self.delete(replaced));
+            attempt.file = path.file_name().map(|file| file.to_string_lossy().into_owned());
+        }
+
+        match &taken {
+            Ok(taken) => {
+                self.note(|journal| journal.since = Some(self.now()));
+                self.prune(&mut ledger, self.scheduled_rule()).await;
+                self.prune_orphans(&ledger).await;
+                for warning in warnings(taken.bytes, self.config.keep_bytes, free_bytes(&self.config.folder)) {
+                    tracing::warn!(folder = %self.config.folder.display(), "{warning}");
+                }
+            }
+            Err(error) => {
+                tracing::error!(error = %ErrorChain(error), "scheduled snapshot failed");
+                attempt.message = Some(ErrorChain(error).to_string());
+                self.set_failure(attempt.message.clone());
+                self.note(|journal| journal.failure = Some(attempt));
+                // An unreachable bucket must not fill the disk.
+                if saved.is_some() {
+                    self.prune_folder(&ledger, self.scheduled_rule());
+                }
+            }
+        }
     }
 }
 
-/// What to do about a snapshot that was scheduled at an earlier time.
-#[derive(Debug, PartialEq)]
-enum DueState {
-    Due,
-    Waiting(Duration),
-    /// The clock was set back, so the scheduled time may be years ahead.
-    ClockSetBack,
+fn next_time(journal: &Journal, schedule: &SnapshotSchedule, now: Timestamp) -> Option<Timestamp> {
+    let failure = journal.failure.as_ref().map(|failure| (failure.time, failure.count));
+    let history = History { begin: journal.since.unwrap_or(now), first_delay: None, successes: Vec::new(), failure };
+
+    // A snapshot that was wanted ahead of its time is retried too.
+    if failure.is_some() { history.retry_time(now).or(Some(now)) } else { history.next_time(schedule, now) }
 }
 
-fn due_state(since: Timestamp, due: Timestamp, now: Timestamp) -> DueState {
-    match u64::try_from(due.as_secs() - now.as_secs()) {
-        _ if now < since => DueState::ClockSetBack,
-        Err(_) | Ok(0) => DueState::Due,
-        Ok(left) => DueState::Waiting(Duration::from_secs(left)),
+fn next_attempt(last: Option<&Failure>, schedule: Option<&SnapshotSchedule>, now: Timestamp) -> Failure {
+    let Some(last) = last else { return Failure { time: now, count: 1, message: None, file: None } };
+    let next_scheduled = schedule.and_then(|schedule| schedule.cron.next(last.time, &schedule.zone));
+    Failure {
+        time: now,
+        count: last.count.saturating_add(1),
+        message: Some(last.message.clone().unwrap_or_else(|| "the server stopped during the snapshot".to_owned())),
+        file: last.file.clone().filter(|_| next_scheduled.is_some_and(|next| now < next)),
     }
 }
 
@@ -88,12 +155,31 @@ fn due_state(since: Timestamp, due: Timestamp, now: Timestamp) -> DueState {
 mod tests {
     use super::*;
 
+    fn hour(hours: i64) -> Timestamp {
+        Timestamp::from_secs(hours * 3600)
+    }
+
+    fn next(since: i64, failed: Option<i64>, now: i64) -> Timestamp {
+        let failure = failed.map(|time| Failure { time: hour(time), count: 20, message: None, file: None });
+        let journal = Journal { since: Some(hour(since)), failure, ..Journal::default() };
+        next_time(&journal, &"0 */12 * * *".parse().unwrap(), hour(now)).unwrap()
+    }
+
     #[test]
-    fn the_schedule_follows_clock_changes() {
-        let at = Timestamp::from_secs;
-        assert_eq!(due_state(at(100), at(160), at(130)), DueState::Waiting(Duration::from_secs(30)));
-        assert_eq!(due_state(at(100), at(160), at(160)), DueState::Due);
-        assert_eq!(due_state(at(100), at(160), at(900_000_000)), DueState::Due);
-        assert_eq!(due_state(at(900_000_000), at(900_000_060), at(130)), DueState::ClockSetBack);
+    fn a_missed_snapshot_stays_due() {
+        assert_eq!(next(1, None, 2), hour(12));
+        assert_eq!(next(1, None, 100), hour(12));
+    }
+
+    #[test]
+    fn a_failure_is_retried_whether_or_not_a_snapshot_is_due() {
+        assert_eq!(next(1, Some(12), 12), hour(13));
+        assert_eq!(next(1, Some(2), 2), hour(3));
+    }
+
+    #[test]
+    fn a_clock_that_was_ahead_postpones_nothing() {
+        assert!(next(9000, None, 2) <= hour(2));
+        assert!(next(1, Some(9000), 2) <= hour(2));
     }
 }

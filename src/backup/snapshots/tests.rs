@@ -12,6 +12,11 @@ impl KeySource for FixedKeys {
     fn sealed(&self) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
         Box::pin(async { Ok(b"keys".to_vec()) })
     }
+
+    fn sealed_for(&self, state: &State) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
+        let keys = serde_json::json!({"lineage": lineage::Lineage::of(state)});
+        Box::pin(async move { Ok(keys.to_string().into_bytes()) })
+    }
 }
 
 /// A backup whose clock is at second 7.
@@ -120,23 +125,99 @@ async fn clusters_with_one_node_name_neither_overwrite_nor_delete_each_others_sn
     assert_eq!(stems(site.dir.path()), ["tick-n-7", "tick-n-8"]);
 }
 
-#[tokio::test]
-async fn a_new_incarnation_keeps_the_snapshots_of_its_ancestor() {
-    let dir = tempfile::tempdir().unwrap();
-    let (backup, clock) = backup(dir.path(), 1, 1 << 30).await;
-    backup.take_scheduled().await;
-
+/// The same server after a reset, with the destination of `site`.
+async fn reset(backup: &Backup, site: &repositories::tests::Site) -> Arc<Backup> {
     let state = backup.store.state();
-    let record = Identity::find(|key| state.get(key)).unwrap().record_of_next("r1", Timestamp::UNIX_EPOCH);
+    let identity = Identity::find(|key| state.get(key)).unwrap().ended_at(state.revision());
+    let record = identity.record_of_next("r1", Timestamp::UNIX_EPOCH);
     let create = Command::create(Identity::record_key(), Payload::find(record.to_string()).unwrap());
     backup.store.propose(create).await.unwrap();
 
-    let restored = restarted(&backup, "n");
-    for _ in 0..2 {
-        clock.advance(std::time::Duration::from_secs(1));
+    let restored = restarted(backup, "n");
+    restored.copy_beside(site.server());
+    restored
+}
+
+#[tokio::test]
+async fn the_snapshots_of_an_ancestor_expire_on_the_disk_at_once_and_at_the_destination_after_a_week() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (backup, clock) = backup(dir.path(), 1, 1 << 30).await;
+    backup.copy_beside(site.server());
+    backup.take("by-hand").await.unwrap();
+    backup.take_scheduled().await;
+
+    let restored = reset(&backup, &site).await;
+    for _ in 0..journal::QUIET_DAYS {
+        assert!(stems(site.dir.path()).contains(&"tick-n-7".to_owned()));
+        clock.advance(std::time::Duration::from_secs(86_400));
         restored.take_scheduled().await;
+        assert_eq!(there(&restored).len(), 2);
     }
-    assert_eq!(there(&restored), ["tick-n-7", "tick-n-9"]);
+    assert_eq!(stems(site.dir.path()), ["by-hand-n-7", "tick-n-604807"]);
+}
+
+#[tokio::test]
+async fn a_server_that_has_forgotten_a_snapshot_begins_a_new_incarnation_and_reports_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (backup, _) = backup(dir.path(), 1, 1 << 30).await;
+    backup.copy_beside(site.server());
+    backup.take_scheduled().await;
+    let first = backup.lineage().unwrap();
+
+    let same = restarted(&backup, "n");
+    same.copy_beside(site.server());
+    same.take_scheduled().await;
+    assert!(same.lineage() == Some(first.clone()) && same.diverged().is_empty());
+
+    std::fs::remove_dir_all(dir.path()).unwrap();
+    let image = restarted(&backup, "n");
+    image.copy_beside(site.server());
+    image.take_scheduled().await;
+    assert_ne!(image.lineage().unwrap().incarnation, first.incarnation);
+    assert!(matches!(&image.diverged()[..], [name] if name.starts_with("tick-n-8.")));
+    assert_eq!(stems(site.dir.path()), ["tick-n-7", "tick-n-8"]);
+}
+
+#[tokio::test]
+async fn no_volume_is_backed_up_under_an_incarnation_that_the_destination_does_not_know() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (backup, _) = backup(dir.path(), 1, 1 << 30).await;
+    let restored = reset(&backup, &site).await;
+    let repositories = restored.repositories.get().unwrap();
+
+    std::fs::write(&restored.config.folder, "a file in place of the directory").unwrap();
+    assert!(repositories.record_incarnation().await.is_err());
+
+    std::fs::remove_file(&restored.config.folder).unwrap();
+    for _ in 0..2 {
+        assert_eq!(repositories.record_incarnation().await.unwrap().as_deref(), Some("r1"));
+        assert_eq!(stems(site.dir.path()), ["volume-change-n-7"]);
+    }
+}
+
+#[tokio::test]
+async fn retries_outlast_a_restart_and_push_out_no_older_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (first, clock) = backup(dir.path(), 2, 1 << 30).await;
+    let config = Config { schedule: Some("0 * * * *".parse().unwrap()), ..first.config.clone() };
+    let backup = Backup::new(first.store.clone(), Box::new(FixedKeys), clock.clone(), "n".to_owned(), config).unwrap();
+    backup.copy_beside(site.server());
+    backup.take_scheduled().await;
+
+    std::fs::remove_dir_all(site.dir.path()).unwrap();
+    for _ in 0..3 {
+        clock.advance(std::time::Duration::from_secs(100));
+        backup.take_scheduled().await;
+    }
+    assert_eq!(there(&backup), ["tick-n-307", "tick-n-7"]);
+
+    let later = restarted(&backup, "n");
+    assert!(later.failure().is_some_and(|why| why.contains("cannot copy")));
+    assert_eq!(later.journal.lock().failure.as_ref().map(|failure| failure.count), Some(3));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::retention::Rule;
-use super::{Backup, BackupError};
+use super::{Backup, BackupError, Ledger};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
@@ -44,8 +44,9 @@ impl Backup {
 
     async fn watch_volumes(&self) {
         let volumes = KeyRange::resource(&PERSISTENT_VOLUME.resource());
-        // A start saves nothing, or a restored server would at once hide the snapshot that it came from.
-        let mut saved = places(self.store.state().range(&volumes));
+        // A start saves only what is owed, or a restored server would at once hide the snapshot that it came from.
+        let is_owed = self.journal.lock().owes_volume_change;
+        let mut saved = if is_owed { BTreeSet::new() } else { places(self.store.state().range(&volumes)) };
         let mut failures = 0_u32;
 
         loop {
@@ -65,8 +66,11 @@ impl Backup {
                 continue;
             }
 
-            match self.take_for_volumes().await {
+            self.note(|journal| journal.owes_volume_change = true);
+            let taken = self.take_for_volumes(&mut *self.ledger().await).await;
+            match taken {
                 Ok(()) => {
+                    self.note(|journal| journal.owes_volume_change = false);
                     saved = current;
                     failures = 0;
                 }
@@ -80,14 +84,13 @@ impl Backup {
         }
     }
 
-    async fn take_for_volumes(&self) -> Result<(), BackupError> {
-        let mut ledger = self.ledger().await;
-        let taken = self.take_into(&mut ledger, RULE.prefix).await;
+    pub(crate) async fn take_for_volumes(&self, ledger: &mut Ledger) -> Result<(), BackupError> {
+        let taken = self.take_into(ledger, RULE.prefix).await;
         if let Err(BackupError::Upload { path, .. } | BackupError::Copy { path, .. }) = &taken {
             self.delete(&path.file_name().unwrap_or_default().to_string_lossy());
         }
         taken?;
-        self.prune(&mut ledger, RULE).await;
+        self.prune(ledger, RULE).await;
         Ok(())
     }
 }
@@ -147,7 +150,7 @@ mod tests {
 
         backup.take_scheduled().await;
         for _ in 0..2 {
-            backup.take_for_volumes().await.unwrap();
+            backup.take_for_volumes(&mut *backup.ledger().await).await.unwrap();
         }
         assert_eq!(crate::tests::stems(site.dir.path()), ["tick-n-7", "volume-change-n-1", "volume-change-n-8"]);
         assert_eq!(files(&backup.config.folder).len(), 2);

@@ -50,6 +50,8 @@ pub enum Flaw {
     Missing,
     /// Another program has written its snapshot, so no guarantee is known.
     Altered,
+    /// It is of the original, and the cluster was restored over a copy that ran beside the original.
+    Contested,
 }
 
 /// The newest data may be in a flawed backup. Only a person may go back to older data.
@@ -81,6 +83,9 @@ impl fmt::Display for Flaw {
             Self::Unreadable => "is damaged: restic cannot read the file of its snapshot",
             Self::Missing => "is missing from the repository",
             Self::Altered => "was rewritten, as by `restic repair snapshots`, and may lack data",
+            Self::Contested => {
+                "is the newest, but the original cluster has made it beside the copy that this one continues"
+            }
         })
     }
 }

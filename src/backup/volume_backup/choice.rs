@@ -4,7 +4,7 @@
 
 use crate::catalog::{Entry, Listing, spare_name};
 use crate::record::Record;
-use skiff_client::identity::Identity;
+use skiff_client::identity::{Identity, Kinship};
 use skiff_object::{Meta, Timestamp};
 use skiff_volume_api::newest::{Candidate, Doubt, Flaw, Rank, default_source};
 
@@ -31,12 +31,20 @@ impl<'a> Evidence<'a> {
         if record.is_some_and(|record| record.spec.forget) {
             return None;
         }
+
+        // Two ancestors have run side by side. Only a backup of its own shows which of the two this cluster continues.
+        let is_foreign = self.listing.is_foreign(entry, self.identity);
+        let is_of = |entry: &Entry, kinship| entry.kinship(self.identity) == Some(kinship);
+        let is_contested = is_foreign
+            && is_of(entry, Kinship::Ancestor)
+            && !self.listing.entries.iter().any(|other| is_of(other, Kinship::Same));
+
         Some(Candidate {
             name: record.map_or(entry.name.as_str(), Record::name).to_owned(),
-            backup: entry.flaw().map_or(Ok(entry), Err),
+            backup: entry.flaw().or(is_contested.then_some(Flaw::Contested)).map_or(Ok(entry), Err),
             rank: entry.rank(self.now),
             consistency: entry.consistency,
-            is_foreign: self.listing.is_foreign(entry, self.identity) || record.is_some_and(Record::is_foreign),
+            is_foreign: (is_foreign || record.is_some_and(Record::is_foreign)) && !is_contested,
         })
     }
 

@@ -22,6 +22,8 @@ pub mod source;
 mod target;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 mod upkeep;
 
 use std::sync::Arc;

@@ -1,10 +1,14 @@
 //! Which scheduled backups of a claim have expired. Pure.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
-use crate::catalog::Entry;
-use crate::schedule::is_future;
+use crate::catalog::{Entry, Listing};
+use crate::record::Record;
+use skiff_backup::journal::QUIET_DAYS;
 use skiff_backup::repositories::Retention;
+use skiff_backup::timetable::is_future;
+use skiff_client::identity::{Identity, Kinship};
 use skiff_object::Timestamp;
 use skiff_volume_api::backups::Consistency;
 
@@ -14,6 +18,8 @@ const BACKUPS_AFTER_RECOVERY: usize = 3;
 /// A volume that has shrunk to less than this fraction may have lost its data.
 const SHRINKAGE: u64 = 10;
 const DAY_SECS: i64 = 86_400;
+/// How long a backup of another cluster counts as a sign that it is running.
+const SHARED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -21,11 +27,45 @@ pub enum Origin {
     Own,
     /// The object came back from the repository.
     Recovered,
+    /// An ancestor of this incarnation has made it, and may still run and rely on it.
+    Inherited,
 }
 
 pub struct Candidate {
     pub entry: Entry,
     pub origin: Origin,
+}
+
+/// Whether another copy of the cluster seems to use the repository of `records`.
+pub fn is_shared(records: &[Record], now: Timestamp) -> bool {
+    records.iter().filter(|record| record.is_foreign()).any(|record| {
+        // The clock of that copy may be years ahead.
+        let found = record.object.meta().creation_timestamp.filter(|_| record.recovered_snapshot().is_some());
+        now.since(found.map_or(record.end_time(), |found| found.min(record.end_time()))) < SHARED_FOR
+    })
+}
+
+/// The backups that retention may count and forget: those that this incarnation or its past has provably made.
+pub fn candidates(listing: &Listing, records: &[Record], identity: &Identity) -> Vec<Candidate> {
+    let candidate = |entry: &Entry| {
+        let record = entry.record(records).filter(|record| !record.is_foreign() && !record.spec.forget)?;
+        let is_recovered = record.recovered_snapshot().is_some();
+        let origin = match entry.kinship(identity) {
+            Some(Kinship::Same) if is_recovered => Origin::Recovered,
+            Some(Kinship::Same) => Origin::Own,
+            Some(Kinship::Ancestor) if !listing.is_foreign(entry, identity) => Origin::Inherited,
+            Some(Kinship::Ancestor | Kinship::Other) => return None,
+            // Without tags, only the object tells who has made it.
+            None if is_recovered => return None,
+            None if identity.restores().is_empty() => Origin::Own,
+            None => Origin::Inherited,
+        };
+
+        // restic before 0.17 lists no sizes. The leader's clock dates backups that several nodes have made.
+        let entry = Entry { bytes: entry.bytes.max(record.status.bytes), time: record.end_time(), ..entry.clone() };
+        Some(Candidate { entry, origin })
+    };
+    listing.entries.iter().filter_map(candidate).collect()
 }
 
 /// The IDs of the snapshots to forget. Days, weeks and months are those of UTC, and count only if they have a backup.
@@ -36,13 +76,23 @@ pub fn expired(mut backups: Vec<Candidate>, retention: &Retention, now: Timestam
     if backups.iter().take(BACKUPS_AFTER_RECOVERY).any(|backup| backup.origin == Origin::Recovered) {
         return Vec::new();
     }
+
+    // Inherited backups count once this incarnation has backups of enough later days, which it keeps as its proof.
+    let mut retention = *retention;
+    if let Some(later) = backups.iter().position(|backup| backup.origin == Origin::Inherited) {
+        retention.daily = retention.daily.max(QUIET_DAYS.try_into().unwrap_or(u32::MAX));
+        let days: HashSet<String> = backups[..later].iter().map(|backup| day(backup.entry.time)).collect();
+        if days.len() < QUIET_DAYS {
+            backups.retain(|backup| backup.origin != Origin::Inherited);
+        }
+    }
     let entries: Vec<&Entry> = backups.iter().map(|backup| &backup.entry).collect();
 
     // The consistent backups also count by themselves, so that a Live one takes the place of none of them.
     let has_guarantee = |entry: &&Entry| entry.consistency.is_some_and(|level| level != Consistency::Live);
     let consistent: Vec<&Entry> = entries.iter().copied().filter(has_guarantee).collect();
-    let mut kept = retained(&entries, retention);
-    kept.extend(retained(&consistent, retention));
+    let mut kept = retained(&entries, &retention);
+    kept.extend(retained(&consistent, &retention));
 
     // Nor does a run of backups of an emptied volume replace the last that is worth restoring.
     let largest = entries.iter().map(|entry| entry.bytes).max().unwrap_or(0);
@@ -95,8 +145,8 @@ mod tests {
     use crate::testing::hour;
     use skiff_volume_api::newest::Provenance;
 
-    /// Each word is the hour of a backup, and letters: `m`anual, `l`ive, `e`mpty, `r`ecovered, `n`ewest by its
-    /// sequence number.
+    /// Each word is the hour of a backup, and letters: `m`anual, `l`ive, `e`mpty, `r`ecovered, `i`nherited, `n`ewest
+    /// by its sequence number.
     fn check(retention: &str, backups: &str) -> String {
         let entry = |word: &str| Entry {
             id: word.into(),
@@ -110,7 +160,11 @@ mod tests {
         };
         let candidates = backups.split(' ').map(|word| Candidate {
             entry: entry(word),
-            origin: if word.contains('r') { Origin::Recovered } else { Origin::Own },
+            origin: match word {
+                _ if word.contains('r') => Origin::Recovered,
+                _ if word.contains('i') => Origin::Inherited,
+                _ => Origin::Own,
+            },
         });
         expired(candidates.collect(), &retention.parse().unwrap(), hour(2000)).join(" ")
     }
@@ -139,6 +193,14 @@ mod tests {
     #[test]
     fn the_newest_backup_stays_although_its_clock_was_behind() {
         assert_eq!(check("1", "1n 100 200"), "200 100");
+    }
+
+    #[test]
+    fn inherited_backups_expire_after_own_ones_of_seven_days() {
+        assert_eq!(check("1", "1i 2i 3 4 24 48 72 96 120"), "3");
+        assert_eq!(check("1", "1i 2i 4 24 48 72 96 120 144"), "2i 1i");
+        assert_eq!(check("1", "4 24 48 72 96 120 144"), "120 96 72 48 24 4");
+        assert_eq!(check("1", "1i 2i 3 1900"), "", "the clock has jumped");
     }
 
     #[test]

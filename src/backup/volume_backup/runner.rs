@@ -13,12 +13,14 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::record::{self, FAILURES, MESSAGE_BYTES_MAX, Record, SCHEDULED};
 use crate::repair::{self, Preparation, Readiness, Stage};
 use crate::repository::RepositoryError;
-use crate::schedule::{self, History, Policy};
+use crate::schedule::{self, FIRST_DELAY, Policy};
 use crate::source::{self, FindError};
 use crate::target::{self, Obstacle};
 use crate::{Backups, Context, catalog, metrics};
 use skiff_backup::repositories::Rights;
+use skiff_backup::timetable::History;
 use skiff_base::backoff::Backoff;
+use skiff_base::error::ErrorChain;
 use skiff_base::text::abbreviate;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::identity::Identity;
@@ -370,6 +372,16 @@ impl Runner<'_> {
             }
             Err(error) => return self.fail(record, &error.to_string()).await,
         };
+        match subject.backups.repositories.record_incarnation().await {
+            // A new one has just begun, and the cache does not show it yet.
+            Ok(Some(recorded)) if recorded != subject.identity.incarnation() => return Ok(Some(JOB_POLL)),
+            Ok(_) => (),
+            Err(error) => {
+                let why =
+                    format!("a restored cluster needs a snapshot before its first backup: {}", ErrorChain(&error));
+                return self.fail(record, &why).await;
+            }
+        }
         let provenance = Provenance::next(subject.identity.incarnation(), earlier, now);
 
         let status = BackupStatus {
@@ -571,7 +583,8 @@ fn history(volume: &Volume, records: &[&Record], remembered: Option<Timestamp>) 
         let earlier = record.object.meta().annotation(FAILURES).and_then(|text| text.parse::<u32>().ok());
         (record.end_time(), earlier.unwrap_or(0).saturating_add(1))
     });
-    History { volume_created: volume.meta().creation_timestamp.unwrap_or(Timestamp::UNIX_EPOCH), successes, failure }
+    let begin = volume.meta().creation_timestamp.unwrap_or(Timestamp::UNIX_EPOCH);
+    History { begin, first_delay: Some(FIRST_DELAY), successes, failure }
 }
 
 /// An object without data that is to be forgotten, or a failed scheduled one after which another has ended.

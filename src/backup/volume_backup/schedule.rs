@@ -4,18 +4,15 @@ use std::time::Duration;
 
 use skiff_backup::SnapshotSchedule;
 use skiff_backup::repositories::Retention;
-use skiff_base::backoff::Backoff;
+use skiff_backup::timetable::is_future;
 use skiff_base::duration::parse_setting;
 use skiff_object::{Meta, Timestamp};
 use skiff_volume_api::backups::{FREEZE_TIMEOUT, RETENTION, SCHEDULE};
-use skiff_volume_api::newest::CLOCK_SKEW_MAX;
 
 /// The data of a repository is read in this many parts.
 pub const CHECK_PARTS: u32 = 10;
 /// Lets the first pod of a new volume start and initialize it.
-const FIRST_DELAY: Duration = Duration::from_secs(60);
-const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(3600));
-const OVERDUE_AFTER: Duration = Duration::from_secs(3600);
+pub const FIRST_DELAY: Duration = Duration::from_secs(60);
 const FREEZE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 const FREEZE_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
@@ -27,15 +24,6 @@ pub struct Policy {
     pub freeze_timeout_seconds: u32,
     /// A message for each invalid annotation.
     pub problems: Vec<String>,
-}
-
-/// What the schedule has to know of a claim's backups.
-pub struct History {
-    pub volume_created: Timestamp,
-    /// When backups were completed.
-    pub successes: Vec<Timestamp>,
-    /// When the last scheduled backup has failed, and how many in a row.
-    pub failure: Option<(Timestamp, u32)>,
 }
 
 impl Policy {
@@ -75,36 +63,6 @@ impl Policy {
         }
         policy
     }
-}
-
-impl History {
-    /// When the next backup starts. However many times were missed, one backup makes up for them.
-    pub fn next_time(&self, schedule: &SnapshotSchedule, now: Timestamp) -> Option<Timestamp> {
-        let due = self.due_time(schedule, now)?;
-        let failure = self.failure.filter(|(time, _)| !is_future(*time, now));
-        let retry = failure.map(|(time, count)| time + RETRY.delay(count));
-        Some(retry.map_or(due, |retry| retry.max(due)))
-    }
-
-    pub fn overdue_time(&self, schedule: &SnapshotSchedule, now: Timestamp) -> Option<Timestamp> {
-        self.due_time(schedule, now).map(|due| due + OVERDUE_AFTER)
-    }
-
-    fn due_time(&self, schedule: &SnapshotSchedule, now: Timestamp) -> Option<Timestamp> {
-        // Otherwise a clock that was ahead once would end all backups until that date.
-        match self.successes.iter().copied().filter(|time| !is_future(*time, now)).max() {
-            Some(last) => schedule.cron.next(last, &schedule.zone),
-            None if is_future(self.volume_created, now) => Some(Timestamp::UNIX_EPOCH),
-            None => {
-                let soon = self.volume_created + FIRST_DELAY;
-                Some(schedule.cron.next(self.volume_created, &schedule.zone).map_or(soon, |first| first.min(soon)))
-            }
-        }
-    }
-}
-
-pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
-    time.since(now) > CLOCK_SKEW_MAX
 }
 
 /// When a repository is checked next. `last` is the time of its last check, or of its first backup.
@@ -150,34 +108,6 @@ mod tests {
 
     fn twice_a_day() -> SnapshotSchedule {
         parse_cron("0 */12 * * *").unwrap()
-    }
-
-    fn next(successes: &[i64], failure: Option<(Timestamp, u32)>, now: i64) -> Timestamp {
-        let successes = successes.iter().copied().map(hour).collect();
-        History { volume_created: hour(1), successes, failure }.next_time(&twice_a_day(), hour(now)).unwrap()
-    }
-
-    #[test]
-    fn a_new_volume_is_backed_up_soon() {
-        assert_eq!(next(&[], None, 1), hour(1) + FIRST_DELAY);
-    }
-
-    #[test]
-    fn missed_backups_are_made_up_once() {
-        assert_eq!(next(&[2], None, 100), hour(12));
-        assert_eq!(next(&[2, 100], None, 100), hour(108));
-    }
-
-    #[test]
-    fn times_of_a_clock_that_was_ahead_postpone_nothing() {
-        assert_eq!(next(&[2, 9000], Some((hour(9001), 1)), 13), hour(12));
-        assert!(next(&[], None, 0) <= hour(0));
-    }
-
-    #[test]
-    fn failures_are_retried_with_a_limited_back_off() {
-        assert!(next(&[2], Some((hour(13), 1)), 13) < next(&[2], Some((hour(13), 3)), 13));
-        assert_eq!(next(&[2], Some((hour(13), 20)), 13), hour(14));
     }
 
     #[test]

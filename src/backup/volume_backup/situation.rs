@@ -1,13 +1,12 @@
 //! A repository as the cluster sees it: who needs its backups, and which of them retention may touch. Pure.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use crate::catalog::{Entry, Listing};
+use crate::catalog::Listing;
 use crate::record::Record;
-use crate::retention::{Candidate, Origin};
+use crate::retention::{self, Candidate};
 use skiff_client::Snapshot;
-use skiff_client::identity::{Identity, Kinship};
+use skiff_client::identity::Identity;
 use skiff_client::volumes::{Claim, Volume};
 use skiff_controllers::local_path::placement::is_cached;
 use skiff_object::Timestamp;
@@ -19,8 +18,6 @@ use skiff_volume_api::relocation;
 
 /// Begins the `repositoryError` of a damaged repository, which only a check of all data clears.
 pub const DAMAGED: &str = "retention is stopped: ";
-/// How long a backup of another cluster counts as a sign that it is running.
-const SHARED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub struct Situation {
     pub now: Timestamp,
@@ -51,7 +48,7 @@ impl Situation {
             || is_restored_from(snap, id)
             || !is_cached(snap, &VOLUME_RESTORE)
             || !is_cached(snap, &VOLUME_MOVE);
-        let is_shared = records.iter().any(|record| record.is_foreign() && now.since(record.end_time()) < SHARED_FOR);
+        let is_shared = retention::is_shared(&records, now);
         Self { now, identity: Identity::of(snap), claim, volume, state, records, is_shared, is_busy, needed }
     }
 
@@ -65,24 +62,8 @@ impl Situation {
         ended.max_by_key(|record| record.end_time()).filter(|record| record.has_failed())
     }
 
-    /// The backups that retention may count and forget: those that this incarnation has provably made.
     pub fn candidates(&self, listing: &Listing) -> Vec<Candidate> {
-        let Some(identity) = &self.identity else { return Vec::new() };
-        let candidate = |entry: &Entry| {
-            let record = entry.record(&self.records).filter(|record| !record.is_foreign() && !record.spec.forget)?;
-            let origin = if record.recovered_snapshot().is_some() { Origin::Recovered } else { Origin::Own };
-
-            // The incarnation that this one was restored from may still run, and rely on its backups.
-            let is_own = match entry.kinship(identity) {
-                Some(kinship) => kinship == Kinship::Same,
-                None => origin == Origin::Own && identity.restores().is_empty(),
-            };
-
-            // restic before 0.17 lists no sizes. The leader's clock dates backups that several nodes have made.
-            let entry = Entry { bytes: entry.bytes.max(record.status.bytes), time: record.end_time(), ..entry.clone() };
-            is_own.then_some(Candidate { entry, origin })
-        };
-        listing.entries.iter().filter_map(candidate).collect()
+        self.identity.as_ref().map_or_else(Vec::new, |identity| retention::candidates(listing, &self.records, identity))
     }
 }
 
@@ -156,12 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn retention_takes_only_what_this_incarnation_has_provably_made() {
+    fn retention_takes_only_what_this_incarnation_or_an_ancestor_has_provably_made() {
         let mut listing = Listing::default();
         let mut objects = Vec::new();
         // Backup 1 has no tag and was recovered. Backup 2 has none either, but the cluster has seen its job end.
         for (digit, tag) in [('1', ""), ('2', ""), ('3', "incarnation=c1"), ('4', "incarnation=r1")] {
-            listing.add(&snapshot_id(digit), hour(1), &["skiff".into(), "scheduled".into(), tag.into()], 1);
+            let tags = ["skiff".into(), "scheduled".into(), tag.into(), format!("sequence={digit}")];
+            listing.add(&snapshot_id(digit), hour(1), &tags, 1);
             let annotations = if digit == '1' { json!({RECOVERED: snapshot_id(digit)}) } else { json!({}) };
             let status = json!({"phase": "Completed", "repository": REPOSITORY, "snapshotId": snapshot_id(digit)});
             let tree = json!({"metadata": {"annotations": annotations}, "status": status});
@@ -174,7 +156,7 @@ mod tests {
             situation.candidates(&listing).iter().map(|candidate| &candidate.entry.id[..1]).collect()
         };
         assert_eq!(candidates(Some(identity(""))), "23");
-        assert_eq!(candidates(Some(identity("r1"))), "4");
+        assert_eq!(candidates(Some(identity("r1"))), "234");
         assert_eq!(candidates(None), "");
     }
 }

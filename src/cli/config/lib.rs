@@ -33,6 +33,7 @@ pub mod ranges;
 mod resources;
 pub mod restored;
 mod scheduler;
+pub mod service;
 pub mod settings;
 pub mod site;
 pub mod snapshots;

@@ -11,6 +11,7 @@ use clap::{Arg, ArgMatches, Command, CommandFactory, value_parser};
 use super::file::{self, Settings};
 use super::flags::Cli;
 use super::merge::{Merged, alternative, boolean, find_flag};
+use super::service::{self, ServiceCommand};
 use super::user::Defaults;
 use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, restored};
 
@@ -78,9 +79,9 @@ pub(crate) fn with_config_flag(cli: Command) -> Command {
     COMMANDS.into_iter().fold(cli, |cli, name| cli.mut_subcommand(name, |command| command.arg(flag.clone())))
 }
 
-/// Adds the settings of the files that the subcommand has a flag for, unless a flag or variable sets them.
+/// Adds the settings of the service and the files that the subcommand has a flag for, unless a flag or variable sets them.
 pub(crate) fn merge(cli: &Command, args: Vec<OsString>) -> Result<Vec<OsString>> {
-    merge_with(cli, args, listed_kubeconfigs())
+    merge_with(cli, args, listed_kubeconfigs(), &service::installed)
 }
 
 /// `$KUBECONFIG`: a file, or several with `:` between them.
@@ -88,7 +89,12 @@ pub fn listed_kubeconfigs() -> Option<PathBuf> {
     std::env::var_os("KUBECONFIG").filter(|listed| !listed.is_empty()).map(PathBuf::from)
 }
 
-fn merge_with(cli: &Command, mut args: Vec<OsString>, listed: Option<PathBuf>) -> Result<Vec<OsString>> {
+fn merge_with(
+    cli: &Command,
+    mut args: Vec<OsString>,
+    listed: Option<PathBuf>,
+    installed: &dyn Fn() -> Option<ServiceCommand>,
+) -> Result<Vec<OsString>> {
     let Some(name) = COMMANDS.into_iter().find(|name| args.get(1).is_some_and(|first| first == name)) else {
         return Ok(args);
     };
@@ -119,7 +125,13 @@ fn merge_with(cli: &Command, mut args: Vec<OsString>, listed: Option<PathBuf>) -
         return Ok(args);
     }
 
-    let mut settings = match read(cli, path, given.value_source("config") != Some(ValueSource::DefaultValue)) {
+    // `--config` names a server, and these two commands have their own ways to find theirs.
+    let has_own_file = given.value_source("config") != Some(ValueSource::DefaultValue);
+    let service = (!has_own_file && !matches!(name, "status" | "migrate")).then(installed).flatten();
+    let data_dir = given.try_get_one::<PathBuf>("data_dir").ok().flatten().filter(|_| is_given("data-dir"));
+    let of_service = service.and_then(|service| settings_of(cli, &service, path, data_dir.map(PathBuf::as_path)));
+
+    let mut settings = match of_service.map_or_else(|| read(cli, path, has_own_file), Ok) {
         // An invalid file may be why skiff is down, and why somebody asks.
         Err(error) if name == "status" => {
             eprintln!("warning: {error:#}");
@@ -145,7 +157,6 @@ fn merge_with(cli: &Command, mut args: Vec<OsString>, listed: Option<PathBuf>) -
     }
 
     if reads_backups {
-        let data_dir = given.try_get_one::<PathBuf>("data_dir").ok().flatten().filter(|_| is_given("data-dir"));
         for (key, values) in restored::read(data_dir.unwrap_or(&installation.data_dir))? {
             settings.entry(key).or_insert(values);
         }
@@ -162,6 +173,23 @@ fn merge_with(cli: &Command, mut args: Vec<OsString>, listed: Option<PathBuf>) -
     }
 
     Ok(with_flags(args, flags))
+}
+
+/// The settings of `service` with those of its files, unless the command is about another data directory.
+fn settings_of(
+    cli: &Command,
+    service: &ServiceCommand,
+    default_file: &Path,
+    data_dir: Option<&Path>,
+) -> Option<Settings> {
+    let own = service.settings(cli);
+    // The caller reads the default file again, and reports what is wrong with it.
+    let mut settings = read(cli, last(&own, "config").map_or(default_file, Path::new), false).ok()?;
+    service::overlay(&mut settings, own);
+
+    let own_dir = Path::new(last(&settings, "data-dir").map_or(DATA_DIR, String::as_str));
+    let is_meant = data_dir.is_none_or(|dir| std::path::absolute(dir).is_ok_and(|dir| dir == own_dir));
+    is_meant.then_some(settings)
 }
 
 fn with_flags(mut args: Vec<OsString>, flags: Vec<String>) -> Vec<OsString> {
@@ -253,7 +281,7 @@ mod tests {
     fn the_kubeconfig_variable_applies_unless_a_server_is_named() {
         let is_used = |command: &str| {
             let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
-            let merged = merge_with(&with_config_flag(Cli::command()), args, Some("/a:/b".into())).unwrap();
+            let merged = merge_with(&with_config_flag(Cli::command()), args, Some("/a:/b".into()), &|| None).unwrap();
             merged.contains(&"--kubeconfig=/a:/b".into())
         };
         for command in
@@ -262,6 +290,32 @@ mod tests {
             assert!(is_used(command), "{command}");
         }
         assert!(!is_used("member list --kubeconfig /k") && !is_used("member list --config /dev/null"));
+    }
+
+    #[test]
+    fn commands_about_the_installed_server_take_its_flags_and_variables() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("c.yaml");
+        std::fs::write(&file, "{token-file: /overridden, s3-folder: f}").unwrap();
+        let installed = || {
+            let flags = format!("-d /d --etcd-s3 --etcd-s3-bucket b --config {}", file.display());
+            let variables = [("SKIFF_TOKEN", "t"), ("SKIFF_DATA_DIR", "/overridden")];
+            Some(ServiceCommand {
+                flags: flags.split(' ').map(String::from).collect(),
+                variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+            })
+        };
+        let merged = |command: &str| {
+            let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
+            let merged = merge_with(&with_config_flag(Cli::command()), args, None, &installed).unwrap();
+            merged[1..].join(" ".as_ref()).into_string().unwrap()
+        };
+
+        assert_eq!(
+            merged("snapshot restore x"),
+            "snapshot restore x --data-dir=/d --s3-configured --s3-bucket=b --s3-folder=f --token=t"
+        );
+        assert!(!merged("snapshot restore x -d /other").contains("--s3-bucket=b"));
     }
 
     #[test]

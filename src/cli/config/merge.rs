@@ -40,6 +40,13 @@ pub fn merge(cli: &Command, args: Vec<OsString>) -> Result<Merged> {
     Ok(merged)
 }
 
+/// Replaces the flags of k3s by those of skiff, and reads no file.
+pub(crate) fn translate_command_line(command: &Command, args: Vec<OsString>) -> Result<Vec<OsString>> {
+    let mut merged = Merged::default();
+    merged.add_command_line(command, args)?;
+    Ok(merged.args)
+}
+
 pub fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command.get_arguments().find(|arg| arg.get_long() == Some(name))
 }

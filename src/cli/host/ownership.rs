@@ -54,6 +54,7 @@ const SERVER_NAMES: &[&str] = &[
     "restored.yaml",
     "retired-tokens",
     "snapshot-ledger",
+    "snapshot-ledger.json",
     "snapshot-ledger.v2",
     "snapshots",
     "tls",

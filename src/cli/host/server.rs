@@ -9,6 +9,7 @@ use super::init::InitSystem;
 use super::layout::Layout;
 use super::options::Options;
 use super::service::{Role, Service};
+use skiff_config::service::ServiceCommand;
 use skiff_config::site::ServerSettings;
 
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -41,6 +42,18 @@ impl ServerService {
             Some(dir) => bail!("the installed server has its data in {}: set --data-dir to that", dir.display()),
             None => Ok(None),
         }
+    }
+
+    /// `None` unless exactly one server is installed, and this user may read its settings.
+    pub fn command() -> Option<ServiceCommand> {
+        let init = InitSystem::detect();
+        let layout = Layout::chosen(&Options::of_process().ok()?, &Layout::default());
+        let names = Service::installed_names(init, &layout);
+        let services = names.iter().filter_map(|name| Service::read(init, &layout, name).ok());
+
+        let mut servers = services.filter(|service| service.role == Role::Server);
+        let only = servers.next().filter(|_| servers.next().is_none())?;
+        Some(ServiceCommand { flags: only.flags, variables: only.variables })
     }
 
     pub fn settings(&self) -> Result<ServerSettings> {

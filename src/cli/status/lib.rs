@@ -19,6 +19,7 @@ mod quotations;
 mod redact;
 mod report;
 mod serve;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 mod text;

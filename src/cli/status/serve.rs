@@ -228,13 +228,14 @@ impl StatusServer {
             let message = format!("the last scheduled snapshot failed: {why}");
             found.push(Problem::error("SnapshotFailed", message, "Correct that, then run `skiff snapshot save`."));
         }
+        found.extend(backup.as_ref().and_then(|it| super::snapshots::diverged(&it.diverged())));
         for damage in api.store.damages().borrow().iter() {
             found.push(Problem::warning("StoreDamaged", damage.to_string(), "Check the disk; it may be failing."));
         }
         if let Some(marker) = &self.drill_marker {
             let message = "this server is a restore drill: it saves no snapshots or backups to the destination";
             let remedy = format!(
-                "To make it the real cluster, stop the original for good, delete {} and restart this server.",
+                "To make it the real cluster, stop the original for good, stop this server, delete {} and run `skiff server --cluster-reset`.",
                 marker.display()
             );
             found.push(Problem::warning("RestoreDrill", message, remedy));

@@ -56,6 +56,7 @@ pub async fn run(mut config: ServerConfig) -> Result<()> {
         tracing::warn!("this server is a restore drill: it writes no snapshots or backups to the destination");
         drill::refuse_returned_shares(&data_dir)?;
         drill::restrict(&mut config);
+        skiff_volumes::persistent::refuse_remote_volumes();
     }
 
     tokio::select! {

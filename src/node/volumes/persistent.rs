@@ -1,6 +1,7 @@
 //! Sets up a PersistentVolume or its inline counterpart by its type, and releases those of a pod.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
 
@@ -12,7 +13,15 @@ use crate::csi;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
 use skiff_cri::usual_paths;
+use skiff_object::{Reason, Status};
 use skiff_pod::spec::NodePod;
+
+static IS_DRILL: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process refuse NFS, iSCSI and CSI volumes. In a restore drill, they hold the data of the original.
+pub fn refuse_remote_volumes() {
+    IS_DRILL.store(true, Ordering::Relaxed);
+}
 
 pub async fn set_up(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
     if wanted.is_exclusive {
@@ -43,6 +52,10 @@ async fn by_type(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<Mounte
         }
         Source::HostPath { path, kind } => Ok(wanted.mounted_at(checked_host_path(path, kind).await?)),
         Source::Local { path, fs_type } => local_volume(ctx, pod, wanted, path, fs_type).await,
+        Source::Nfs(_) | Source::Iscsi(_) | Source::Csi(_) if IS_DRILL.load(Ordering::Relaxed) => {
+            let why = "a restore drill uses no NFS, iSCSI or CSI volumes, because they belong to the running cluster";
+            Err(Status::new(Reason::Forbidden, why).into())
+        }
         Source::Nfs(source) => remote::nfs(ctx, pod, wanted, source).await,
         Source::Iscsi(source) => remote::iscsi(ctx, pod, wanted, source).await,
         Source::Csi(source) => csi::publish::set_up(ctx, pod, wanted, source).await,

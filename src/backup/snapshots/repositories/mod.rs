@@ -73,6 +73,8 @@ pub struct Repositories {
     upload_memory: Semaphore,
     requests: Arc<Semaphore>,
     requests_by_repository: Mutex<HashMap<RepositoryId, Weak<Semaphore>>>,
+    /// Those of the same server.
+    pub(crate) snapshots: std::sync::OnceLock<Weak<crate::Backup>>,
 }
 
 struct LocalBackend {
@@ -107,6 +109,7 @@ impl Repositories {
             upload_memory: Semaphore::new(rest::UPLOAD_BYTES_MAX as usize),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             requests_by_repository: Mutex::default(),
+            snapshots: std::sync::OnceLock::new(),
         })
     }
 

@@ -37,7 +37,7 @@ use skiff_cri::client::Cri;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::view::Reference;
-use skiff_object::{Reason, Status, Timestamp, Tree, TreePath};
+use skiff_object::{Options, Reason, Revision, Status, Timestamp, Tree, TreePath};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Poll interval while the node is not ready.
@@ -50,6 +50,9 @@ const IMAGES_PERIOD: Duration = Duration::from_secs(60);
 
 /// The reason of the problem while the Node is deleted.
 const DELETED: &str = "NodeDeleted";
+
+/// A restore continues a billion revisions above its snapshot, which no cluster writes between two looks of a node.
+const RESTORE_JUMP_MIN: u64 = 500_000_000;
 
 /// Set when the runtime is connected.
 pub type RuntimeSlot = Arc<OnceLock<Cri>>;
@@ -70,7 +73,7 @@ pub struct Node {
     pub obstacle: Obstacle,
     pub pressures: Arc<Pressures>,
     pub devices: devices::Inventory,
-    /// A server has accepted this process's status. A Node that is missing after that was deleted, and stays so.
+    /// A server has accepted this process's status. A Node that is deleted after that stays so.
     pub is_registered: AtomicBool,
 }
 
@@ -86,6 +89,8 @@ struct StatusState {
     written_at: Option<Duration>,
     was_ready: Option<bool>,
     was_cordoned: bool,
+    /// Of the Node, until its absence has been explained.
+    revision: Option<Revision>,
     /// Notified when the cluster has taken the node for unreachable.
     missed: Arc<Notify>,
 }
@@ -167,9 +172,7 @@ impl Node {
         for _ in 0..CONFLICTS_MAX {
             let Some(object) = self.client.find(&NODE, "", name).await? else {
                 if self.is_registered.load(Ordering::Relaxed) {
-                    let message = format!(
-                        "the Node {name} was deleted, or is not in a restored snapshot; restart skiff to register it again"
-                    );
+                    let message = format!("the Node {name} was deleted; restart skiff to register it again");
                     self.config.problems.set(DELETED, Some(message));
                     return Ok(());
                 }
@@ -192,6 +195,22 @@ impl Node {
             }
         }
         Err(Status::new(Reason::Conflict, "too many conflicts while updating the Node object"))
+    }
+
+    /// Lets the node register again if nobody has deleted it, but the cluster has gone back to a state without it.
+    async fn notice_restore(&self, tracked: &mut StatusState) -> Result<(), Status> {
+        let Some(seen) = tracked.revision else { return Ok(()) };
+        let options =
+            Options { field_selector: format!("metadata.name={}", self.config.node_name), ..Options::default() };
+        let present = self.client.list(&NODE, "", options).await?.revision;
+        tracked.revision = None;
+
+        // A lower revision is that of an older image of the server's disk.
+        if present < seen || present.0 - seen.0 >= RESTORE_JUMP_MIN {
+            tracing::info!("the cluster was restored to a state without this node; registering it again");
+            self.is_registered.store(false, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     async fn observe(&self, tracked: &mut StatusState) -> (RuntimeState, Pressure) {
@@ -244,7 +263,11 @@ impl Node {
                 Some(cached) => Some(cached),
                 None => self.client.find(&NODE, "", name).await?,
             };
-            let Some(object) = found else { return self.register().await };
+            let Some(object) = found else {
+                self.notice_restore(tracked).await?;
+                return self.register().await;
+            };
+            tracked.revision = Some(object.revision());
             self.config.problems.set(DELETED, None);
             let mut tree = object.tree();
             if let Some(reason) = status::cordon_change(&mut tracked.was_cordoned, &tree) {
