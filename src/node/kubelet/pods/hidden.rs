@@ -31,8 +31,10 @@ pub(super) struct RuntimeStart {
 /// Completes the looks of one worker.
 #[derive(Default)]
 pub(super) struct Finder {
-    /// Only a start of containerd hides containers, so one that has hidden none is not asked again.
-    complete_since: Option<RuntimeStart>,
+    /// Only a start of containerd hides containers. A later record that CRI lacks is of a container that is being created.
+    surveyed: Option<RuntimeStart>,
+    /// The IDs of the containers that this start has hidden, and that still have a record.
+    hidden: HashSet<String>,
     /// The IDs of the containers that it has added.
     added: HashSet<String>,
 }
@@ -61,22 +63,27 @@ impl Finder {
         seen: &mut Seen,
     ) -> CriResult<()> {
         let is_new = seen.sandboxes.is_empty() && !ctx.paths.pod(pod.uid()).exists();
-        let is_complete = self.complete_since.is_some() && self.complete_since == RuntimeStart::read(ctx);
-        let mut records = if is_new || is_complete { Vec::new() } else { list(ctx, &names::of_pod(pod.uid())).await? };
-        records.retain(|record| seen.instance(&record.id).is_none());
-        if !is_complete {
-            self.complete_since = start.filter(|_| records.is_empty());
-        }
+        let is_surveyed = self.surveyed.is_some() && self.surveyed == RuntimeStart::read(ctx);
+        let has_none = is_new || (is_surveyed && self.hidden.is_empty());
+        let mut records = if has_none { Vec::new() } else { list(ctx, &names::of_pod(pod.uid())).await? };
+        records
+            .retain(|record| seen.instance(&record.id).is_none() && (!is_surveyed || self.hidden.contains(&record.id)));
 
         let mut unlisted = Vec::new();
         for record in records {
+            if is_listed_now(ctx, &record.id).await? {
+                continue;
+            }
             let has_ended = before.instance(&record.id).is_some_and(|known| known.exit().is_some());
             let runs = !has_ended && may_run(ctx, &record).await;
             unlisted.push((instance_of(record), runs));
         }
+        self.surveyed = start;
+        self.hidden = unlisted.iter().map(|(instance, _)| instance.id.clone()).collect();
+
         for run in started::read(&ctx.paths, pod) {
             let is_outdated = seen.newest(&run.name).is_some_and(|newest| newest.attempt >= run.attempt);
-            if !is_outdated && unlisted.iter().all(|(hidden, _)| hidden.id != run.id) {
+            if !is_outdated && !self.hidden.contains(&run.id) && !is_listed_now(ctx, &run.id).await? {
                 let runs = has_processes(ctx, pod.uid(), &run.id);
                 unlisted.push((run, runs));
             }
@@ -131,6 +138,11 @@ pub(super) async fn remove_container(ctx: &Context, pod: &NodePod, id: &str) -> 
         return Ok(containers::remove(ctx.cri.channel(), id).await?);
     }
     ctx.cri.remove_container(id).await
+}
+
+/// The worker creates containers while it looks. One that has come since the list must not be reported as ended.
+async fn is_listed_now(ctx: &Context, id: &str) -> CriResult<bool> {
+    Ok(ctx.cri.container(id).await?.is_some())
 }
 
 fn is_containerd(ctx: &Context) -> bool {

@@ -215,7 +215,9 @@ pub async fn container(
     };
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
 
-    if crun::may_refuse(ctx, pod, container) {
+    // Only the servers know the mount options, and an outage must not keep a container from restarting.
+    let restarts_offline = ctx.client.is_offline() && seen.newest(&container.name).is_some();
+    if !restarts_offline && crun::may_refuse(ctx, pod, container) {
         let handler = runtime_handler(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
         Box::pin(crun::check(ctx, pod, container, &handler)).await.map_err(|error| config_failed(error.to_string()))?;
     }
@@ -228,7 +230,7 @@ pub async fn container(
     };
     let mut request = PullRequest::by(container);
     // The registry is as far away as the servers, and has given this pod the image before.
-    if request.policy == "Always" && ctx.client.is_offline() && seen.newest(&container.name).is_some() {
+    if request.policy == "Always" && restarts_offline {
         request.policy = "IfNotPresent";
     }
     let image = images.ensure(ctx, pod, request, &sandbox_config).await.map_err(no_image)?;
