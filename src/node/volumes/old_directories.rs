@@ -173,8 +173,8 @@ pub(crate) fn release(state: &Path, path: &Path) -> io::Result<()> {
     releases().insert(file_of(state, path), Instant::now());
     drop(alone);
 
-    // An image that turns out not to fit is removed again.
-    if room::is_unpacking_on(record.parent()) {
+    // skiff's own work may give its space back, and is not stopped for a disk that has no pressure yet.
+    if room::is_unpacking_on(record.parent()) || (!room::is_idle() && shares_disk(record.parent(), state)) {
         return Ok(());
     }
     erase_while(state, |other| other.path() == record.path() && is_short(other.parent()))
@@ -207,7 +207,8 @@ pub fn erase_oldest_beside(state: &Path, dir: &Path) -> io::Result<bool> {
 /// What has to stay free on `disk`, which is that of `dir`, so that no old directory is erased early. Blocks.
 pub(crate) fn reserve_on(state: &Path, dir: &Path, disk: &Disk) -> io::Result<Size> {
     let has_any = records(state)?.iter().any(|record| record.is_present() && shares_disk(record.parent(), dir));
-    let percent = if has_any { 100 - SHORT_AT_PERCENT } else { 0 };
+    // On a disk that is short already, a reserve would save nothing, and cost each backup its consistency.
+    let percent = if has_any && !is_short(dir) { 100 - SHORT_AT_PERCENT } else { 0 };
     Ok(Size { bytes: disk.capacity_bytes / 100 * percent, inodes: disk.inodes / 100 * percent })
 }
 

@@ -21,7 +21,10 @@ pub(super) async fn with_memory<F: Future<Output = Result<JobState, JobError>>>(
     for _ in 1..ATTEMPTS_MAX {
         wait(run).await?;
         match attempt().await {
-            Err(JobError::Restic(Error::NoRoom(Shortage::Memory))) => run.state.send_replace(JobState::Waiting),
+            // restic may have ended before skiff reads why the watchdog has killed it. The kernel tells nothing.
+            Err(JobError::Restic(Error::NoRoom(Shortage::Memory) | Error::Killed)) => {
+                run.state.send_replace(JobState::Waiting)
+            }
             ended => return ended,
         };
     }
