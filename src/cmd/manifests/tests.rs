@@ -657,21 +657,37 @@ async fn repeated_variables_are_kept_until_the_file_drops_them() {
     }
 }
 
+fn block_map(name: &str, value: &str) -> String {
+    format!("apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {name}\ndata:\n  v: {value}")
+}
+
 #[tokio::test]
 async fn a_file_that_an_interrupted_copy_has_cut_off_changes_nothing() {
-    let block = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {name}\ndata:\n  v: whole\n");
+    let value = "x".repeat(5000);
     let mut c = Cluster::of(&["n1"]).await;
-    c.write("n1", "a.yaml", &[block("a"), block("b")]).await;
+    c.write("n1", "a.yaml", &[block_map("a", &value), block_map("b", "one\n")]).await;
 
-    c.write("n1", "a.yaml", &[block("a").replace("whole\n", "who")]).await;
+    c.write("n1", "a.yaml", &[block_map("a", &value)[..4096].to_owned()]).await;
     c.start("n1", &[]).await;
     c.settle().await;
-    assert_eq!(c.maps().await, "a=whole b=whole");
+    assert_eq!(c.maps().await.replace(&value, "whole"), "a=whole b=one");
     assert_eq!(c.addons().await, "n1:a.yaml:Failed");
+}
 
-    c.write("n1", "a.yaml", &[block("a")]).await;
+#[tokio::test]
+async fn a_file_that_has_lost_its_final_line_break_applies_but_deletes_nothing() {
+    let mut c = Cluster::of(&["n1"]).await;
+    c.write("n1", "a.yaml", &[block_map("a", "old"), block_map("b", "old\n")]).await;
+
+    c.write("n1", "a.yaml", &[block_map("a", "new")]).await;
+    c.start("n1", &[]).await;
     c.settle().await;
-    assert_eq!(c.maps().await, "a=whole");
+    assert_eq!(c.maps().await, "a=new b=old");
+    c.expect_event("DeletionPostponed", "ends with a line break").await;
+
+    c.write("n1", "a.yaml", &[block_map("a", "new\n")]).await;
+    c.settle().await;
+    assert_eq!(c.maps().await, "a=new");
 }
 
 #[tokio::test]

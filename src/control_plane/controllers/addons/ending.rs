@@ -1,15 +1,13 @@
 //! Recognizes a file that an interrupted copy has cut off. Pure.
 //!
-//! YAML has no end mark, so most of a file is a valid manifest too. But programs copy whole blocks, and a cut seldom
-//! falls on the end of a line.
+//! YAML has no end mark, so most of a file is a valid manifest too, and a whole file may end in any way. Only a change
+//! is evidence: a cut seldom falls on the end of a line, and programs copy whole blocks.
 
 use serde::{Deserialize, Serialize};
 use skiff_base::text;
 
 /// Buffers of scp, cp and NFS are multiples of a page, and a power cut leaves whole pages.
 const PAGE_BYTES: usize = 4096;
-/// The block of tar and dd.
-const SECTOR_BYTES: usize = 512;
 
 /// Where and how a file ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +25,16 @@ enum Last {
     Other,
 }
 
+/// What the ending of a file says, compared to that of its last whole version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wholeness {
+    Whole,
+    /// It is shorter, and has lost its final line break. An edit may do that too, so only deletions wait.
+    Doubtful,
+    /// It also ends with a whole block.
+    CutOff,
+}
+
 impl Ending {
     pub fn of(bytes: &[u8]) -> Self {
         let text = text::to_utf8(bytes);
@@ -38,18 +46,14 @@ impl Ending {
         Self { bytes: bytes.len(), last }
     }
 
-    /// Why the file is not applied, if it looks cut off. `before` is of its last version that did not.
-    pub fn suspicion(self, before: Option<Self>) -> Option<&'static str> {
-        let has_lost_end = before.is_some_and(|before| before.last == Last::LineBreak && self.bytes < before.bytes);
-        match self.last {
-            _ if before == Some(self) => None,
-            Last::LineBreak if self.bytes.is_multiple_of(PAGE_BYTES) => Some(
-                "the file ends with a whole block, as an interrupted copy does: copy it again, or add an empty line",
-            ),
-            Last::Other if has_lost_end || self.bytes.is_multiple_of(SECTOR_BYTES) => Some(
-                "the file ends within a line, as an interrupted copy does: copy it again, or end it with a line break",
-            ),
-            _ => None,
+    pub fn compare(self, before: Option<Self>) -> Wholeness {
+        let was_longer = before.is_some_and(|before| before.last == Last::LineBreak && self.bytes < before.bytes);
+        if self.last != Last::Other || !was_longer {
+            Wholeness::Whole
+        } else if self.bytes.is_multiple_of(PAGE_BYTES) {
+            Wholeness::CutOff
+        } else {
+            Wholeness::Doubtful
         }
     }
 }
@@ -58,23 +62,24 @@ impl Ending {
 mod tests {
     use super::*;
 
-    fn is_cut(text: &str, before: Option<&str>) -> bool {
-        Ending::of(text.as_bytes()).suspicion(before.map(|before| Ending::of(before.as_bytes()))).is_some()
+    fn compare(text: &str, before: Option<&str>) -> Wholeness {
+        Ending::of(text.as_bytes()).compare(before.map(|before| Ending::of(before.as_bytes())))
     }
 
     #[test]
-    fn a_file_that_has_lost_its_end_within_a_line_is_cut_off() {
+    fn only_a_file_that_has_lost_its_end_within_a_line_is_in_doubt() {
         let whole = Some("a: 1\nb: 22\n");
-        assert!(is_cut("a: 1\nb: 2", whole));
-        assert!(!is_cut("a: 1\n", whole) && !is_cut("a: 1\nb: 22\nc: 3", whole));
-        assert!(!is_cut("a: 1", None) && !is_cut("a: 1", Some("a: 1\nb: 22")));
+        assert_eq!(compare("a: 1\nb: 2", whole), Wholeness::Doubtful);
+        for (text, before) in [("a: 1\n", whole), ("a: 1\nb: 22\nc: 3", whole), ("{}", whole), ("a", Some("a: 1"))] {
+            assert_eq!(compare(text, before), Wholeness::Whole, "{text}");
+        }
     }
 
     #[test]
-    fn a_file_of_whole_blocks_is_cut_off_unless_it_is_json_or_was_so_before() {
-        let page = "#\n".repeat(PAGE_BYTES / 2);
-        assert!(is_cut(&page, None) && is_cut(&"#".repeat(SECTOR_BYTES), None));
-        assert!(!is_cut(&page, Some(&page)) && !is_cut(&format!("{page}\n"), None));
-        assert!(!is_cut(&format!("{{{}}}", " ".repeat(PAGE_BYTES - 2)), None));
+    fn the_length_of_a_block_alone_proves_nothing() {
+        let (page, longer) = ("#".repeat(PAGE_BYTES), "#\n".repeat(PAGE_BYTES));
+        assert_eq!(compare(&page, Some(&longer)), Wholeness::CutOff);
+        assert_eq!(compare(&page, None), Wholeness::Whole);
+        assert_eq!(compare(&longer[..PAGE_BYTES], Some(&longer)), Wholeness::Whole);
     }
 }

@@ -1,25 +1,28 @@
 //! The state of this server's files in one sync: a scan, joined with the served kinds and the packaged manifests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use skiff_object::Kind;
 
 use super::Addons;
-use super::ending::Ending;
+use super::ending::{Ending, Wholeness};
 use super::folder::{Absence, Folder};
 use super::ledger::Ledger;
 use super::manifest::{self, Content};
 use super::object_id::{ObjectId, Resolver};
 use super::shipped::Packaged;
 
+const CUT_OFF: &str =
+    "the file ends within a line, as an interrupted copy does: copy it again, or end it with a line break";
+
 pub(super) struct Files {
     pub folder: Arc<Folder>,
     /// The valid files, including skipped ones.
     manifests: BTreeMap<String, Manifest>,
-    /// The files that parse, but look cut off, with the reason.
-    cut_off: BTreeMap<String, &'static str>,
+    /// The files that parse, but look cut off.
+    cut_off: BTreeSet<String>,
     disabled: Vec<&'static str>,
     /// Names of users' files and folders in `--disable`.
     skipped: Vec<String>,
@@ -31,6 +34,8 @@ pub(super) struct Manifest {
     pub path: PathBuf,
     pub checksum: String,
     pub ending: Ending,
+    /// It may be cut off, so the objects that it has lost stay.
+    pub is_doubtful: bool,
     /// It is exactly what skiff wrote for a packaged component.
     pub is_packaged: bool,
     /// The objects in apply order, with their kinds if these are served.
@@ -62,15 +67,16 @@ impl Files {
     pub fn new(folder: Arc<Folder>, resolver: &Resolver, addons: &Addons, ledger: &Ledger) -> Self {
         let Addons { packaged, skipped, .. } = addons;
         let mut manifests = BTreeMap::new();
-        let mut cut_off = BTreeMap::new();
+        let mut cut_off = BTreeSet::new();
         for (source, file) in &folder.files {
             let Content::Valid { checksum, objects, ending } = &*file.content else { continue };
             let normalized = objects.iter().map(|(id, digest)| (resolver.normalize(id.clone()), digest.clone()));
             let is_this = |it: &Packaged| it.file == source && manifest::checksum(it.text.as_bytes()) == *checksum;
 
             let is_packaged = packaged.iter().any(is_this);
-            if let Some(why) = ledger.suspicion(source, *ending).filter(|_| !is_packaged) {
-                cut_off.insert(source.clone(), why);
+            let wholeness = if is_packaged { Wholeness::Whole } else { ledger.wholeness(source, *ending) };
+            if wholeness == Wholeness::CutOff {
+                cut_off.insert(source.clone());
                 continue;
             }
 
@@ -79,6 +85,7 @@ impl Files {
                 path: file.path.clone(),
                 checksum: checksum.clone(),
                 ending: *ending,
+                is_doubtful: wholeness == Wholeness::Doubtful,
                 is_packaged,
                 objects: declared.iter().map(|(id, _)| (id.clone(), resolver.exact(id))).collect(),
                 digests: declared.into_iter().collect(),
@@ -108,8 +115,8 @@ impl Files {
         if let Some(manifest) = manifest {
             return FileState::Valid(manifest);
         }
-        if let Some(why) = self.cut_off.get(source) {
-            return FileState::Unreadable(why);
+        if self.cut_off.contains(source) {
+            return FileState::Unreadable(CUT_OFF);
         }
 
         match self.folder.files.get(source).map(|file| &*file.content) {
@@ -122,6 +129,10 @@ impl Files {
                 Absence::Removed => FileState::Removed,
             },
         }
+    }
+
+    pub fn is_doubtful(&self, source: &str) -> bool {
+        self.manifests.get(source).is_some_and(|manifest| manifest.is_doubtful)
     }
 
     /// The files to apply, ordered by their paths.

@@ -14,7 +14,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
 use skiff_base::rand::{self, Rand};
 
-use super::ending::Ending;
+use super::ending::{Ending, Wholeness};
 use super::files::{FileState, Files};
 use super::object_id::ObjectId;
 
@@ -27,7 +27,7 @@ pub(super) struct Ledger {
     pub marker: String,
     /// The subfolders that were mount points in the last scan.
     mounts: BTreeSet<String>,
-    /// Of the last version of each file that did not look cut off.
+    /// Of the last version of each file that looked whole.
     #[serde(default)]
     endings: BTreeMap<String, Ending>,
     #[serde(with = "pairs")]
@@ -111,15 +111,12 @@ impl Ledger {
         // An ending outlasts its file as long as the file's objects do, since a copy may begin with a removal.
         let sources: BTreeSet<&String> = self.objects.values().map(|applied| &applied.source).collect();
         self.endings.retain(|source, _| sources.contains(source));
-        self.endings.extend(files.valid().map(|(source, manifest)| (source.clone(), manifest.ending)));
+        let whole = files.valid().filter(|(_, manifest)| !manifest.is_doubtful);
+        self.endings.extend(whole.map(|(source, manifest)| (source.clone(), manifest.ending)));
     }
 
-    /// Why the file looks cut off, if it does.
-    pub fn suspicion(&self, source: &str, ending: Ending) -> Option<&'static str> {
-        let before = self.endings.get(source).copied();
-        // Releases up to 0.4 record no endings.
-        let is_of_older_release = || before.is_none() && self.has_sources_in(source);
-        ending.suspicion(before).filter(|_| !is_of_older_release())
+    pub fn wholeness(&self, source: &str, ending: Ending) -> Wholeness {
+        ending.compare(self.endings.get(source).copied())
     }
 
     /// Whether objects were applied from files below this subfolder.

@@ -26,9 +26,10 @@ const PRUNE: &str = "skiff.io/prune";
 static PROTECTED: [&Kind; 6] =
     [&NAMESPACE, &PERSISTENT_VOLUME_CLAIM, &PERSISTENT_VOLUME, &CUSTOM_RESOURCE_DEFINITION, &STATEFUL_SET, &NODE];
 
-/// Runs for a removed object, and starts again whenever its claim changes.
+/// Runs for a removed object, and starts again whenever its claim changes, or the doubt about its file.
 pub(super) struct Timer {
     claim: Claim,
+    is_doubtful: bool,
     /// `None` for a held object, once that has been reported.
     pub due: Option<Duration>,
 }
@@ -88,6 +89,12 @@ impl Controller {
                     self.addons.recorder.record(ObjectEvent::warning(addon, "DeletionPostponed", message));
                     self.timers.entry(id.clone()).and_modify(|timer| timer.due = None);
                 }
+                Claim::Unclaimed if cx.files.is_doubtful(&stored.record.source) => {
+                    let message =
+                        format!("{id} is not deleted until its file ends with a line break: it may be cut off");
+                    self.addons.recorder.record(ObjectEvent::warning(addon, "DeletionPostponed", message));
+                    self.timers.entry(id.clone()).and_modify(|timer| timer.due = None);
+                }
                 Claim::Unclaimed => self.settle(&mut round, id, stored).await,
             }
         }
@@ -102,14 +109,16 @@ impl Controller {
 
         for (source, stored) in &round.records.own {
             let is_disabled = matches!(round.cx.files.state(source), FileState::Disabled);
+            let is_doubtful = round.cx.files.is_doubtful(source);
             // Anybody with access to Addons can write this list. Only the ledger entitles to a deletion.
             let is_applied = |id: &&ObjectId| self.ledger.objects.get(*id).is_some_and(|it| it.source == *source);
 
             for id in stored.record.removed.iter().filter(is_applied) {
                 let claim = round.declarations.claim(id);
                 let delay = if is_disabled && claim == Claim::Unclaimed { Duration::ZERO } else { DELAY };
-                let running = previous.remove(id).filter(|timer| timer.claim == claim);
-                let timer = running.unwrap_or(Timer { claim, due: Some(now + delay) });
+                let running =
+                    previous.remove(id).filter(|timer| timer.claim == claim && timer.is_doubtful == is_doubtful);
+                let timer = running.unwrap_or(Timer { claim, is_doubtful, due: Some(now + delay) });
 
                 if timer.due.is_some_and(|due| now >= due) {
                     due.push((id, stored));
