@@ -7,7 +7,7 @@ use anyhow::Result;
 use tokio::net::TcpListener;
 
 use super::state::{Datastore, State};
-use super::{Server, Stages, authn};
+use super::{Server, Stages, authn, removal};
 use crate::cmd::auditing;
 use crate::cmd::authentication;
 use crate::cmd::authorization;
@@ -25,7 +25,7 @@ use skiff_client::Client;
 use skiff_client::remote::Endpoint;
 use skiff_cluster::backup_key::KeySecret;
 use skiff_cluster::certificate_manager::ServerCertificates;
-use skiff_cluster::cluster::{self, ClusterServer, RemoteLeader};
+use skiff_cluster::cluster::{ClusterServer, RemoteLeader};
 use skiff_cluster::dialer::ClusterDialer;
 use skiff_cluster::encryption::{self, Encryption};
 use skiff_cluster::join::{server::JoinServer, tokens::JoinTokens};
@@ -114,10 +114,7 @@ pub async fn start(
     cluster.start(&server.http, seed.clone());
     listen(&server, cluster, dialer, listener)?;
     if is_new {
-        // A removed server goes on to its node, which has to stop the containers that still run.
-        if !*server.peer_client.watch_removal().borrow() {
-            cluster::join_members(&server.peer_client, &store, seed).await?;
-        }
+        removal::join_unless_removed(&server.peer_client, &store, seed).await?;
         server.api.is_closed.store(false, Ordering::Release);
     }
     server.api.started.reached(Step::State);

@@ -26,7 +26,7 @@ use skiff_config::components::Components;
 use skiff_config::images::ClusterImages;
 use skiff_config::offline::Offline;
 use skiff_config::{AgentConfig, NetworkConfig, node_name, ranges};
-use skiff_object::{Reason, Status, Timestamp, kind};
+use skiff_object::{Reason, Status, Timestamp, User, kind};
 use skiff_offline::Storage;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
@@ -152,13 +152,16 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                 }
 
                 // A node that was off for long is still the cluster's. One that was deleted is not.
-                let Some(answer) = saved.filter(|answer| files.has_expired(answer)) else {
+                let Some(answer) = saved else { return Err(error) };
+                if !files.has_expired(&answer) {
                     // A later start without a server must not run the pods that this node had.
-                    if error.is::<Rejected>() {
+                    if let Ok(node) = joined(config, &files, answer)
+                        && is_disowned(config, &node.credentials, &error).await
+                    {
                         remove_offline_copy(config)?;
                     }
                     return Err(error);
-                };
+                }
                 tracing::error!("{error:#}. This node's certificates have expired: restart it with a valid --token");
                 return joined(config, &files, answer).map(JoinedNode::offline);
             }
@@ -241,14 +244,27 @@ pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCrede
         }
     };
 
-    // A wrong clock or a damaged password gets a node rejected too, and says nothing about its pods.
-    let has_password = AgentFiles(config.data_dir.join("agent")).has_damaged_password().is_ok_and(|damaged| !damaged);
-    let direct = Client::new(credentials.backend.clone(), Arc::new(uplink.user().clone()), "skiff-agent");
-    if error.is::<Rejected>() && has_password && direct.find(&kind::NODE, "", &config.node.name).await.is_ok() {
+    if is_disowned(config, credentials, &error).await {
         return Err(error);
     }
     tracing::warn!("cannot renew the join response: {error:#}");
     Ok(())
+}
+
+/// Whether the failure of a join shows that the node's name is no longer this machine's.
+///
+/// A wrong clock, a damaged password or a faulty request gets a node rejected too, and says nothing about its pods.
+async fn is_disowned(config: &AgentConfig, credentials: &AgentCredentials, error: &anyhow::Error) -> bool {
+    let is_refused = error.downcast_ref::<Rejected>().is_some_and(|rejected| !rejected.0.is(Reason::BadRequest));
+    let has_password = AgentFiles(config.data_dir.join("agent")).has_damaged_password().is_ok_and(|damaged| !damaged);
+    if !is_refused || !has_password {
+        return false;
+    }
+
+    // Any answer about the Node shows that the server accepts the certificate.
+    let user = User::named(&node_client(&config.node.name).common_name, &[]);
+    let client = Client::new(credentials.backend.clone(), user, "skiff-agent");
+    matches!(tokio::time::timeout(RESPONSE_TIMEOUT, client.find(&kind::NODE, "", &config.node.name)).await, Ok(Ok(_)))
 }
 
 /// Never returns while the servers answer.

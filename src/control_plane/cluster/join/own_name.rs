@@ -5,7 +5,7 @@
 use anyhow::{Result, anyhow};
 
 use super::agent::saved_password;
-use super::name_claim::{Password, decide_for_server};
+use super::name_claim::{NodeState, Password, decide_for_server};
 use super::passwords::StoredPassword;
 use super::server::node_state;
 use skiff_apiserver::Api;
@@ -14,14 +14,20 @@ use skiff_object::kind::NODE;
 
 /// Fails if the Node with this server's name belongs to another machine.
 pub async fn check(api: &Api, config: &ServerConfig) -> Result<()> {
+    let name = &config.node.name;
+    let key = NODE.key("", name);
+    // The usual start waits for no leader.
+    if node_state(api.state().get(&key)) == NodeState::ControlPlane {
+        return Ok(());
+    }
+
     // A node starts without a quorum too, so the local state has to do if no leader confirms it.
     if api.store.has_quorum() {
         let _ = api.fresh("").await;
     }
 
-    let name = &config.node.name;
     let state = api.state();
-    let node = node_state(state.get(&NODE.key("", name)));
+    let node = node_state(state.get(&key));
     let offered = saved_password(&config.data_dir)?.unwrap_or_default();
     let password = match StoredPassword::of(&state, name).compare(&offered, api.now()).await? {
         // An agent that joins under a member's name gets no password. The Node is not of a machine that never had one.
