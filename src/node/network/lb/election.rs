@@ -75,7 +75,7 @@ struct Address {
     state: State,
     /// This machine's delay before a takeover.
     skew: Duration,
-    /// The last member that has claimed the address. The address is seized from it even after its Node was deleted.
+    /// The last member that has claimed the address. It counts as a member for as long as it is the last.
     claimant: Option<u64>,
     other: OtherUser,
 }

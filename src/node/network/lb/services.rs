@@ -1,7 +1,7 @@
 //! Makes a node a candidate for the addresses that Services have from address pools, and tells the controller
 //! which of them the node cannot hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ const REPORT_DEBOUNCE: Duration = Duration::from_secs(1);
 const REPORT_RETRY: Duration = Duration::from_secs(10);
 /// Limits the size of the annotation.
 const REPORTED_ADDRESSES_MAX: usize = 256;
+const DELETED_NODES_MAX: usize = 256;
 
 /// Runs until the scope stops.
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) {
@@ -52,6 +53,7 @@ async fn follow(
     let mut changes = cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &NODE]);
     cache.synced().await;
     let mut was_offline = false;
+    let mut deleted = VecDeque::new();
     loop {
         // No change announces that the servers are gone.
         let is_candidate = !wanted.borrow().is_empty();
@@ -59,6 +61,11 @@ async fn follow(
             changed = changes.next() => changed,
             () = tokio::time::sleep(LINK_CHECK_PERIOD), if is_candidate => Vec::new(),
         };
+        for (key, _) in changed.iter().filter(|(key, change)| NODE.is(key.resource()) && change.after.is_none()) {
+            deleted.truncate(DELETED_NODES_MAX - 1);
+            deleted.push_front(id_of(key.name()));
+        }
+
         let is_offline = cache.client().is_offline();
         let mut is_ready_stale = std::mem::replace(&mut was_offline, is_offline) != is_offline
             || changed.iter().any(|(key, _)| NODE.is(key.resource()));
@@ -69,16 +76,17 @@ async fn follow(
         }
         if is_ready_stale && !wanted.borrow().is_empty() {
             // Without a server, this node does not know which nodes exist or are Ready.
-            peers.send_replace(if is_offline { Peers::default() } else { nodes(&cache.snapshot()) });
+            peers.send_replace(if is_offline { Peers::default() } else { nodes(&cache.snapshot(), &deleted) });
         }
         tokio::time::sleep(DEBOUNCE).await;
     }
 }
 
-fn nodes(snap: &Snapshot) -> Peers {
+/// A node that was cut off and deleted may still hold an address. That is seized, unlike an address of another cluster.
+fn nodes(snap: &Snapshot, deleted: &VecDeque<u64>) -> Peers {
     let nodes = snap.list::<Node>("");
     Peers {
-        members: Some(nodes.iter().map(|node| id_of(node.name())).collect()),
+        members: Some(nodes.iter().map(|node| id_of(node.name())).chain(deleted.iter().copied()).collect()),
         ready: nodes.iter().filter(|node| node.is_ready()).map(|node| id_of(node.name())).collect(),
     }
 }
