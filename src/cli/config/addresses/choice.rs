@@ -61,7 +61,7 @@ impl Choice<'_> {
 
     /// The machine may still be waiting for its real address.
     pub fn is_provisional(&self) -> bool {
-        self.basis == Basis::Guess || (self.basis == Basis::Server && is_tunnel(self.address))
+        self.basis == Basis::Guess
     }
 }
 

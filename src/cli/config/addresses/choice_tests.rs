@@ -81,6 +81,14 @@ fn a_new_node_takes_the_interface_that_leads_to_its_server() {
 }
 
 #[test]
+fn a_node_that_has_joined_through_a_tunnel_stays_there_after_a_restart() {
+    check(&[
+        (&[LAN, "wg0 10.8.0.2/32 pointopoint server"], "10.8.0.2"),
+        (&[LAN, "wg0 10.8.0.2/32 pointopoint restart"], "10.8.0.2"),
+    ]);
+}
+
+#[test]
 fn a_modem_is_an_uplink() {
     check(&[(&[BARE_LAN, "ppp0 203.0.113.9/32 pointopoint internet"], "203.0.113.9")]);
 }
