@@ -10,17 +10,19 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
+use super::remote;
+use super::restore::Purpose;
 use skiff_base::service::Scope;
 use skiff_base::{fs, mounts};
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, path_of};
 use skiff_config::ServerConfig;
 use skiff_object::kind::PERSISTENT_VOLUME;
-use skiff_store::{KeyRange, State};
+use skiff_store::{Command, KeyRange, Outcome, State, Store};
 
 pub(super) const NO_SPARE_MACHINE: &str = "this machine has the cluster itself: run the drill on a spare machine";
 const TEXT: &str = "This server is a restore drill, and writes no snapshots or backups to the destination.\n\
-                    To make it the real cluster, stop it, delete this file, and run `skiff server --cluster-reset`.\n";
+                    To make it the real cluster, delete this file and restart it.\n";
 const NO_MOUNTS: &str = "cannot read the table of mounts";
 /// An automounter mounts a share only when somebody looks at it.
 const LOOK_PERIOD_MS: u16 = 1_000;
@@ -63,6 +65,22 @@ pub(super) fn begin(data_dir: &Path, state: &State) -> Result<()> {
         text.push('\n');
     }
     Ok(fs::write_atomic(&marker(data_dir), text.as_bytes(), 0o600)?)
+}
+
+/// For a server that is no drill, before it serves: if it was one, gives the volumes back to their drivers.
+pub async fn end(store: &Store) -> Result<()> {
+    // With other members, this server may have joined a drill.
+    if !store.is_alone() {
+        return Ok(());
+    }
+
+    for (object, payload) in remote::renamed(&store.state(), Purpose::Recovery)? {
+        let key = object.key();
+        let outcome = store.propose(Command::update(key.clone(), object.revision(), payload)).await;
+        let outcome = outcome.with_context(|| format!("cannot write {key}"))?;
+        ensure!(matches!(outcome, Outcome::Committed { .. }), "{key} has changed");
+    }
+    Ok(())
 }
 
 /// Fails if this machine has the directory of a volume that the original has provisioned, as on a share. The copy's pods

@@ -3,11 +3,13 @@
 //! The pods of a driver run in the drill too, with its credentials. They would detach, resize and delete real volumes
 //! as the drill's objects change. So those objects name a driver that does not exist.
 
+use anyhow::{Context, Result};
+
 use skiff_client::volumes::PROVISIONED_BY;
 use skiff_client::volumes::local::{PROVISIONER, SNAPSHOT_CLASS, SNAPSHOT_CONTENT};
 use skiff_object::kind::{PERSISTENT_VOLUME, STORAGE_CLASS, VOLUME_ATTACHMENT};
-use skiff_object::{Key, Kind, Tree, TreePath};
-use skiff_store::{KeyRange, State};
+use skiff_object::{Kind, ObjectRef, Tree, TreePath};
+use skiff_store::{KeyRange, Payload, State};
 
 use super::restore::Purpose;
 
@@ -23,15 +25,17 @@ static FIELDS: [(&Kind, &[&[&str]]); 5] = [
     (&SNAPSHOT_CLASS, &[&["driver"]]),
 ];
 
-/// The objects of `state` that have to change for `purpose`, each with an empty resource version.
-pub fn renamed(state: &State, purpose: Purpose) -> Vec<(Key, Tree)> {
+/// The objects of `state` that have to change for `purpose`, each with its new content.
+pub fn renamed(state: &State, purpose: Purpose) -> Result<Vec<(ObjectRef, Payload)>> {
     let mut changed = Vec::new();
     for (kind, fields) in FIELDS {
         for object in state.range(&KeyRange::resource(&kind.resource())) {
-            changed.extend(rename(object.tree(), fields, purpose).map(|tree| (object.key().clone(), tree)));
+            let Some(tree) = rename(object.tree(), fields, purpose) else { continue };
+            let payload = Payload::find(tree.to_string());
+            changed.push((object.clone(), payload.with_context(|| format!("{} is invalid", object.key()))?));
         }
     }
-    changed
+    Ok(changed)
 }
 
 fn rename(mut tree: Tree, fields: &[&[&str]], purpose: Purpose) -> Option<Tree> {

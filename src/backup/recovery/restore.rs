@@ -76,9 +76,6 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
     // The disk may be a clone, and the other servers may still be running.
     let identity = pending.existing().and_then(ended);
     begin_incarnation(&mut pending, identity, data_dir)?;
-    if let Some(state) = pending.existing().cloned() {
-        rename_drivers(&mut pending, &state, data_dir)?;
-    }
 
     let done = pending.keep_state(&seal, &*SystemRand::shared());
     report(done.context("cannot reset the cluster")?);
@@ -156,7 +153,11 @@ pub async fn replace_state(
         identity.inherit(replaced);
     }
     begin_incarnation(&mut pending, identity, &source.data_dir)?;
-    rename_drivers(&mut pending, &snapshot.state, &source.data_dir)?;
+    if drill::is_drill(&source.data_dir)? {
+        for (object, payload) in remote::renamed(&snapshot.state, Purpose::Drill)? {
+            pending.add(object.key().clone(), payload);
+        }
+    }
 
     eprintln!("[3/3] writing {} objects", snapshot.state.len());
     let done = pending.replace_state(snapshot.state.clone(), &kept, &seal, &*SystemRand::shared());
@@ -187,15 +188,6 @@ fn begin_incarnation(pending: &mut PendingReset, identity: Option<Identity>, dat
 
     let next = Identity::read(Object::new(Identity::record_key(), Revision(0), record.to_string().into()).meta());
     Ok(Journal::begin_incarnation(&snapshots::ledger(data_dir), Lineage::at(&next, Revision(0)))?)
-}
-
-/// Hides the volumes of `state` from their drivers in a drill, and gives them back otherwise.
-fn rename_drivers(pending: &mut PendingReset, state: &State, data_dir: &Path) -> Result<()> {
-    for (key, tree) in remote::renamed(state, Purpose::of(drill::is_drill(data_dir)?)) {
-        let payload = Payload::find(tree.to_string()).with_context(|| format!("{key} has no resource version"))?;
-        pending.add(key, payload);
-    }
-    Ok(())
 }
 
 /// Whether the store has no state, as when a server has lost its files and waits for the others.

@@ -148,8 +148,8 @@ impl SiteSnapshot {
             ensure!(
                 here.is_none_or(|here| here.continues(&chosen.lineage)),
                 "this machine has a copy of the cluster that lacks the changes in {}. To restore that snapshot, first \
-                 remove the copy with `skiff uninstall` and install skiff again. To go on with the copy, run \
-                 `skiff restore --step volumes`",
+                 run `skiff uninstall`, which erases the copy with its volumes, and install skiff again. To go on with \
+                 the copy, run `skiff restore --step volumes`",
                 chosen.name
             );
         }

@@ -79,7 +79,7 @@ impl Journal {
     }
 
     /// Notes that a snapshot has reached the destination. `was_level`: a survey has found nothing unknown there.
-    pub fn count_delivery(&mut self, incarnation: &str, stamp: Stamp, was_level: bool, now: Timestamp) {
+    pub fn count_delivery(&mut self, incarnation: &str, stamp: &Stamp, was_level: bool, now: Timestamp) {
         incarnation.clone_into(&mut self.recorded);
         if !was_level {
             return;

@@ -231,27 +231,28 @@ impl Backup {
             now: self.now(),
         };
         // First, so that a crash leaves no file that nobody would delete.
-        let (file, stamp) = self.note(|journal| survey.enter(&order, ledger, journal));
+        let stamp = self.note(|journal| survey.enter(&order, ledger, journal));
+        let file = &stamp.file;
         ledger.write(&self.config.ledger);
-        let path = folder.join(&file);
+        let path = folder.join(file);
         let export = export.without(&self.keys.sealed_objects());
-        let revision = export.write(path.clone(), self.config.compress, Header::stamped(keys, stamp)).await?.0;
+        let revision = export.write(path.clone(), self.config.compress, Header::stamped(keys, &stamp)).await?.0;
 
         let bytes = std::fs::metadata(&path).map_or(0, |data| data.len());
         tracing::info!(path = %path.display(), bytes, revision, "saved a snapshot");
         let mut taken = SavedSnapshot { path, bytes, revision, url: None };
         if let Some(s3) = &self.s3 {
             let failed = |source| BackupError::Upload { path: taken.path.clone(), source };
-            taken.url = Some(s3.put(&taken.path, &file).await.map_err(failed)?);
+            taken.url = Some(s3.put(&taken.path, file).await.map_err(failed)?);
             tracing::info!(url = taken.url, bytes, "uploaded the snapshot");
         }
-        let copied = self.copy(&taken, &file).await;
+        let copied = self.copy(&taken, file).await;
         copied.map_err(|source| BackupError::Copy { path: taken.path.clone(), source: Box::new(source) })?;
 
         self.set_failure(None);
         self.note(|journal| {
             journal.failure = None;
-            journal.count_delivery(&incarnation, stamp, is_level, order.now);
+            journal.count_delivery(&incarnation, &stamp, is_level, order.now);
         });
         Ok(taken)
     }

@@ -31,7 +31,7 @@ pub struct Lineage {
 }
 
 /// Who has saved a snapshot, and after which others. Versions up to 0.4.0 wrote none.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Stamp {
     /// Greater than that of every snapshot of the cluster that the server has seen, and at least the time in seconds.
@@ -42,6 +42,8 @@ pub struct Stamp {
     pub server: u64,
     /// Nobody has asked for the snapshot, so retention applies.
     pub is_scheduled: bool,
+    /// The name under which it was saved. A file with another name is a copy that somebody wants to keep.
+    pub file: String,
 }
 
 /// What the first block of a snapshot says without the token.
@@ -94,7 +96,7 @@ impl Header {
     }
 
     /// Adds `stamp` to the first block of a snapshot, unless that is no JSON object.
-    pub(crate) fn stamped(keys: Vec<u8>, stamp: Stamp) -> Vec<u8> {
+    pub(crate) fn stamped(keys: Vec<u8>, stamp: &Stamp) -> Vec<u8> {
         let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_slice(&keys) else { return keys };
         fields.insert("stamp".to_owned(), serde_json::json!(stamp));
         serde_json::Value::Object(fields).to_string().into_bytes()
@@ -104,7 +106,12 @@ impl Header {
 impl Saved {
     /// Its place in the order of saving. Without a stamp, the time in its name stands for that.
     pub fn sequence(&self) -> Option<i64> {
-        self.stamp.map(|stamp| stamp.sequence).or_else(|| Name::sequence_of(&self.name))
+        self.stamp.as_ref().map(|stamp| stamp.sequence).or_else(|| Name::sequence_of(&self.name))
+    }
+
+    /// `None` also for a file that somebody has copied or renamed.
+    pub(crate) fn own_stamp(&self) -> Option<&Stamp> {
+        self.stamp.as_ref().filter(|stamp| stamp.file == self.name)
     }
 
     /// Whether all evidence says that this snapshot supersedes `other`.
@@ -117,13 +124,13 @@ impl Saved {
         }
 
         // An ancestor that has saved since the restore has lived on, perhaps from an older image of its disk.
-        let began = self.stamp.and_then(|stamp| stamp.began).filter(|_| !is_same_incarnation);
+        let began = self.stamp.as_ref().and_then(|stamp| stamp.began).filter(|_| !is_same_incarnation);
         if began.is_some() && other.sequence() > began {
             return false;
         }
 
         let has_jumped = own.revision.0 / RESTORE_JUMP > others.revision.0 / RESTORE_JUMP;
-        let skew_secs = match self.stamp.zip(other.stamp) {
+        let skew_secs = match self.stamp.as_ref().zip(other.stamp.as_ref()) {
             Some((own, others)) if is_same_incarnation && own.server != others.server => CLOCK_SKEW_SECS,
             Some(_) => 0,
             None if is_same_incarnation && has_jumped => 0,

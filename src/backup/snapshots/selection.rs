@@ -139,8 +139,8 @@ mod tests {
 
             let numbers: Vec<i64> = words[0].split('.').map(|number| number.parse().unwrap()).collect();
             let server = numbers.get(2).map_or(0, |server| server.unsigned_abs());
-            let stamp = numbers.get(1).map(|&sequence| Stamp { sequence, began: None, server, is_scheduled: true });
-            let name = match stamp {
+            let stamp = numbers.get(1).map(|&sequence| Stamp { sequence, server, ..Stamp::default() });
+            let name = match &stamp {
                 Some(stamp) => format!("s-{}.tag.{}.snapshot", numbers[0], stamp.sequence),
                 None => format!("s-{}.snapshot", numbers[0]),
             };

@@ -115,7 +115,7 @@ impl Survey {
         let is_old = |saved: &Saved| saved.sequence() < Some(quiet_before);
 
         let is_orphan = |saved: &&Saved| {
-            let Some(stamp) = saved.stamp.filter(|stamp| stamp.is_scheduled) else { return false };
+            let Some(stamp) = saved.own_stamp().filter(|stamp| stamp.is_scheduled) else { return false };
             if !is_old(saved) || server.ledger.owns(&saved.name, place) {
                 return false;
             }
@@ -133,7 +133,7 @@ impl Survey {
     }
 
     /// Names and numbers a new snapshot, and lists it in `ledger`.
-    pub fn enter(&self, order: &Order<'_>, ledger: &mut Ledger, journal: &mut Journal) -> (String, Stamp) {
+    pub fn enter(&self, order: &Order<'_>, ledger: &mut Ledger, journal: &mut Journal) -> Stamp {
         let mut name = Name::new(order.prefix, order.node, order.now.as_secs(), order.is_compressed);
         while ledger.series(order.prefix).filter_map(|file| Name::parse(file)).any(|other| other.is_like(&name)) {
             name.secs += 1; // the names of one series sort in the order in which they were saved
@@ -146,7 +146,7 @@ impl Survey {
         journal.sequence = sequence;
         ledger.add(order.prefix, file.clone());
         let began = journal.began.as_ref().map(|(_, began)| *began);
-        (file, Stamp { sequence, began, server: order.server, is_scheduled: order.is_scheduled })
+        Stamp { sequence, began, server: order.server, is_scheduled: order.is_scheduled, file }
     }
 }
 
@@ -158,7 +158,7 @@ impl Observer<'_> {
         }
 
         // The revision may have caught up since. A server with peers gets from them what its disk has lost.
-        let is_forgotten = saved.stamp.is_some_and(|stamp| {
+        let is_forgotten = saved.own_stamp().is_some_and(|stamp| {
             self.others.is_empty() && stamp.server == self.id && stamp.sequence > self.journal.surveyed
         });
         saved.lineage.revision > self.lineage.revision

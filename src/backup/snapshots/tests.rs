@@ -146,6 +146,8 @@ async fn the_snapshots_of_an_ancestor_expire_on_the_disk_at_once_and_at_the_dest
     backup.copy_beside(site.server());
     backup.take("by-hand").await.unwrap();
     backup.take_scheduled().await;
+    let scheduled = files(site.dir.path()).into_iter().find(|file| file.starts_with("tick-")).unwrap();
+    std::fs::copy(site.dir.path().join(&scheduled), site.dir.path().join(format!("keep-{scheduled}"))).unwrap();
 
     let restored = reset(&backup, &site).await;
     for _ in 0..journal::QUIET_DAYS {
@@ -154,7 +156,7 @@ async fn the_snapshots_of_an_ancestor_expire_on_the_disk_at_once_and_at_the_dest
         restored.take_scheduled().await;
         assert_eq!(there(&restored).len(), 2);
     }
-    assert_eq!(stems(site.dir.path()), ["by-hand-n-7", "tick-n-604807"]);
+    assert_eq!(stems(site.dir.path()), ["by-hand-n-7", "keep-tick-n-7", "tick-n-604807"]);
 }
 
 #[tokio::test]

@@ -128,8 +128,11 @@ fn merge_with(
     // `--config` names a server, and these two commands have their own ways to find theirs.
     let has_own_file = given.value_source("config") != Some(ValueSource::DefaultValue);
     let service = (!has_own_file && !matches!(name, "status" | "migrate")).then(installed).flatten();
+    // The variable also names the server for the commands that have no `--data-dir`.
+    let of_variable = std::env::var_os("SKIFF_DATA_DIR").map(PathBuf::from);
     let data_dir = given.try_get_one::<PathBuf>("data_dir").ok().flatten().filter(|_| is_given("data-dir"));
-    let of_service = service.and_then(|service| settings_of(cli, &service, path, data_dir.map(PathBuf::as_path)));
+    let named_dir = data_dir.or(of_variable.as_ref()).map(PathBuf::as_path);
+    let of_service = service.and_then(|service| settings_of(cli, &service, path, named_dir));
 
     let mut settings = match of_service.map_or_else(|| read(cli, path, has_own_file), Ok) {
         // An invalid file may be why skiff is down, and why somebody asks.
@@ -189,7 +192,8 @@ fn settings_of(
 
     let own_dir = Path::new(last(&settings, "data-dir").map_or(DATA_DIR, String::as_str));
     let is_meant = data_dir.is_none_or(|dir| std::path::absolute(dir).is_ok_and(|dir| dir == own_dir));
-    is_meant.then_some(settings)
+    // A relative path would lead this command elsewhere than the service.
+    (is_meant && own_dir.is_absolute()).then_some(settings)
 }
 
 fn with_flags(mut args: Vec<OsString>, flags: Vec<String>) -> Vec<OsString> {
@@ -298,7 +302,8 @@ mod tests {
         let file = dir.path().join("c.yaml");
         std::fs::write(&file, "{token-file: /overridden, s3-folder: f}").unwrap();
         let installed = || {
-            let flags = format!("-d /d --etcd-s3 --etcd-s3-bucket b --config {}", file.display());
+            let flags =
+                format!("-d /d --etcd-s3 --etcd-s3-bucket b --s3-region ${{REGION}} --config {}", file.display());
             let variables = [("SKIFF_TOKEN", "t"), ("SKIFF_DATA_DIR", "/overridden")];
             Some(ServiceCommand {
                 flags: flags.split(' ').map(String::from).collect(),

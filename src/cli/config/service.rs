@@ -24,7 +24,8 @@ pub fn find_with(reader: fn() -> Option<ServiceCommand>) {
 }
 
 pub(crate) fn installed() -> Option<ServiceCommand> {
-    READER.get()?()
+    // Other users may have a server of their own.
+    READER.get().filter(|_| nix::unistd::geteuid().is_root())?()
 }
 
 impl ServiceCommand {
@@ -42,6 +43,8 @@ impl ServiceCommand {
             let id = arg.get_id().as_str();
             let flag = given.as_ref().filter(|given| given.value_source(id) == Some(ValueSource::CommandLine));
             let flag = flag.and_then(|given| given.get_raw(id)?.next_back()?.to_str());
+            // Only the init system knows what it puts there.
+            let flag = flag.filter(|value| !value.starts_with('$') && !value.contains("${"));
             let variable = arg.get_env().and_then(|name| self.variables.get(name.to_str()?));
             if let Some((name, value)) = arg.get_long().zip(flag.or(variable.map(String::as_str))) {
                 settings.insert(name.to_owned(), vec![value.to_owned()]);

@@ -235,7 +235,7 @@ impl StatusServer {
         if let Some(marker) = &self.drill_marker {
             let message = "this server is a restore drill: it saves no snapshots or backups to the destination";
             let remedy = format!(
-                "To make it the real cluster, stop the original for good, stop this server, delete {} and run `skiff server --cluster-reset`.",
+                "To make it the real cluster, stop the original for good, delete {} and restart this server.",
                 marker.display()
             );
             found.push(Problem::warning("RestoreDrill", message, remedy));

@@ -175,6 +175,10 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
     let mut stages = Stages { scopes: Vec::new(), lock: None, children, node: None, ranges, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
+    if !is_drill && let Err(error) = drill::end(&state.store).await {
+        // On a full disk, the API is the way to make room.
+        tracing::error!("cannot give the volumes of a former drill back to their drivers; restart skiff: {error:#}");
+    }
     // The others check the name of a server that joins, and one that was restored takes the place of any node.
     let was_member = state.peer_client.directory().stored(state.store.id()).is_some();
     let server = serving::start(root, &mut stages, config, state, listener, is_drill, clock).await?;

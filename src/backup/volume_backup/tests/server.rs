@@ -202,7 +202,7 @@ impl Destination {
 
     fn survey(&self, cluster: &str) -> Survey {
         let read = |file: &SnapshotFile| {
-            let header = Header { lineage: Some(file.saved.lineage.clone()), stamp: file.saved.stamp };
+            let header = Header { lineage: Some(file.saved.lineage.clone()), stamp: file.saved.stamp.clone() };
             (file.saved.name.clone(), Some(header).filter(|_| file.damage != Some(Damage::Start)))
         };
         Survey::of(cluster, self.snapshots.iter().map(read))
@@ -246,8 +246,9 @@ impl Server<'_> {
             server: disk.member,
             now: *now,
         };
-        let (name, stamp) = survey.enter(&order, &mut disk.ledger, &mut disk.journal);
-        disk.journal.count_delivery(disk.state.identity.incarnation(), stamp, true, *now);
+        let stamp = survey.enter(&order, &mut disk.ledger, &mut disk.journal);
+        let name = stamp.file.clone();
+        disk.journal.count_delivery(disk.state.identity.incarnation(), &stamp, true, *now);
 
         let stamp = Some(stamp).filter(|_| destination.rules == Rules::Present);
         let saved = Saved { name, lineage: disk.state.lineage(), stamp };

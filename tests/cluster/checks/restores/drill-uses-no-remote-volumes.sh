@@ -18,7 +18,7 @@ is "fields that name the real driver" 0 "$(drivers)"
 is "the pod with the share" yes "$(works 'warnings | grep "^share .*restore drill uses no NFS"')"
 is "the class of local volumes" rancher.io/local-path "$(field storageclass/local-path .provisioner)"
 
-must k delete pod share; lab stop $L 2; rm $D/2/server/drill; must on 2 skiff server --cluster-reset --data-dir $D/2
+must k delete pod share; lab stop $L 2; rm $D/2/server/drill
 lab start $L 2; await "the real cluster" 'k get --raw /readyz'
 is "fields that name it in the real cluster" 3 "$(drivers)"
 tally
