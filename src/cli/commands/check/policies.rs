@@ -2,6 +2,7 @@
 //!
 //! Up to version 0.4.0, no policy applied to the services of a pod's own node, so such pods may work until the upgrade.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,28 +13,37 @@ use super::Finding;
 use skiff_admin as admin;
 use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
-use skiff_config::components::COREDNS;
 use skiff_network::overlay::Backend;
 use skiff_network::policy::services::{self, API_SERVICE, Dns};
-use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, POD};
-use skiff_object::view::{NetworkPolicy, Pod};
+use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, POD, SERVICE};
+use skiff_object::view::{NetworkPolicy, Pod, Service};
 use skiff_object::{Options, Timestamp, TreePath, User};
+use skiff_status::Process;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const PODS_NAMED_MAX: usize = 200;
+const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
 /// Finds nothing before the first start.
 pub async fn check(config: &ServerConfig) -> Vec<Finding> {
     let network = &config.network;
-    if !config.kubeconfig.exists() || !network.has_policies || network.backend == Backend::None {
+    if !network.has_policies || network.backend == Backend::None {
         return Vec::new();
     }
 
-    let ips = if config.components.has(&COREDNS) { network.cluster_dns.clone() } else { Vec::new() };
-    let dns = Dns { ips, cluster_cidrs: network.cluster_cidrs.clone() };
-    let reading = tokio::time::timeout(ANSWER_LIMIT, read(&config.kubeconfig));
+    // The running server may have flags that this command was not given.
+    let running = Process::read(&config.data_dir).ok().flatten().filter(Process::is_running);
+    let kubeconfig = running.and_then(|process| process.kubeconfig).unwrap_or_else(|| config.kubeconfig.clone());
+    if !kubeconfig.exists() {
+        return Vec::new();
+    }
+
+    let reading = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig));
     match reading.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(cluster) => findings(&cluster, &dns),
+        Ok(cluster) => {
+            let dns = Dns { ips: built_in_dns(&cluster), cluster_cidrs: network.cluster_cidrs.clone() };
+            findings(&cluster, &dns)
+        }
         Err(error) => vec![Finding::Warning(format!("cannot ask the server for NetworkPolicies: {error:#}"))],
     }
 }
@@ -54,7 +64,15 @@ async fn read(kubeconfig: &Path) -> Result<Snapshot> {
 
     objects.extend(client.list(&NAMESPACE, "", Options::default()).await?.items);
     objects.extend(client.list(&ENDPOINT_SLICE, API_SERVICE.0, Options::default()).await?.items);
+    objects.extend(client.find(&SERVICE, DNS_SERVICE.0, DNS_SERVICE.1).await?);
     Ok(Snapshot::of(objects, Timestamp::UNIX_EPOCH))
+}
+
+/// Empty if DNS runs in pods, to which policies have always applied.
+fn built_in_dns(cluster: &Snapshot) -> Vec<IpAddr> {
+    let service = cluster.find::<Service>(DNS_SERVICE.0, DNS_SERVICE.1);
+    let built_in = service.filter(|it| it.spec.selector.as_ref().is_none_or(|selector| selector.is_empty()));
+    built_in.and_then(|it| it.spec.cluster_ip.parse().ok()).into_iter().collect()
 }
 
 fn findings(cluster: &Snapshot, dns: &Dns) -> Vec<Finding> {

@@ -49,7 +49,7 @@ allow() {   # allow NAME RULES WHAT-IS-OPEN; each case differs from the one befo
   opens "$1" "$3"
 }
 in_namespace() { echo "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: $1}}, podSelector: {matchLabels: {$2}}}"; }
-named() { on 1 skiff check server --data-dir $D/1 --write-kubeconfig $D/kc 2>&1 | sed -nE 's/.*keep these pods from ([^,]*),.*: (default[^;]*);.*/\1: \2/p' | paste -sd ' '; }
+named() { on 1 skiff check server --data-dir $D/1 2>&1 | sed -nE 's/.*keep these pods from ([^,]*),.*: (default[^;]*);.*/\1: \2/p' | paste -sd ' '; }
 all='dns4 dns6 tcpdns api ingress4 ingress6 remote kubelet service nodeport hostport'
 
 opens "no policy" "$all localnode localpod"; [ ${#misses[@]} = 0 ] || broken "not all is open without a policy: $(probe 2>&1)"
