@@ -3,6 +3,8 @@
 //! The server that answers an agent's request to join notes its CAs on the node's password. So agents of any version
 //! count, also while they are off. Nodes without a password are not agents.
 
+use crate::join::name_claim::NodeState;
+use crate::join::server::node_state;
 use skiff_client::Client;
 use skiff_object::kind::{NODE, SECRET};
 use skiff_object::tree::json;
@@ -47,7 +49,9 @@ pub fn lagging(state: &State, pki: &Pki) -> Option<String> {
         password.is_some_and(|password| password.meta().annotation(RECEIVED) != Some(fingerprint.as_str()))
     };
     let nodes = KeyRange::resource(&NODE.resource());
-    let names: Vec<&str> = state.range(&nodes).map(|node| node.key().name()).filter(lags).collect();
+    // An agent that has become a server leaves its password behind.
+    let workers = state.range(&nodes).filter(|node| node_state(Some(node)) == NodeState::Worker);
+    let names: Vec<&str> = workers.map(|node| node.key().name()).filter(lags).collect();
 
     match names.len() {
         0 => None,

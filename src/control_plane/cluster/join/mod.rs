@@ -9,7 +9,7 @@
 pub mod agent;
 pub mod agent_token;
 mod api_names;
-mod name_claim;
+pub(crate) mod name_claim;
 pub mod own_name;
 pub mod passwords;
 mod predecessor;

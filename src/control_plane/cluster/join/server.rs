@@ -290,7 +290,7 @@ fn serving_sans(request: &JoinRequest, claim: &NameClaim, api_names: &ApiNames) 
     Ok(sans)
 }
 
-pub(super) fn node_state(node: Option<&ObjectRef>) -> NodeState {
+pub(crate) fn node_state(node: Option<&ObjectRef>) -> NodeState {
     match node.map(|node| node.meta()) {
         None => NodeState::Absent,
         Some(meta) if meta.is_deleting() => NodeState::Terminating,
