@@ -55,6 +55,7 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     static ROTATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let request = parse_body(&read_body(body).await?)?;
     let _rotating = ROTATING.lock().await;
+    server.check_rotation()?;
     let is_finish = matches!(request, RotateCaRequest::Finish);
     let (pki, now_secs) = (server.pki.clone(), server.api.now().as_secs());
     let (files, is_generated) = Scope::blocking(move || next_files(&pki, request, now_secs)).await.map_err(conflict)?;
@@ -63,9 +64,7 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     }
 
     let (store, peers) = (&server.api.store, &server.peer_client);
-    let members = store.members().borrow().clone();
-    let mut servers = peers.directory().all_stored();
-    servers.retain(|it| it.number() != store.id() && members.contains(it.number()));
+    let mut servers = server.other_servers();
     servers.extend(peers.own());
     // All senders use this order, so the first server decides between two commands that run at once.
     servers.sort_by_key(Member::number);

@@ -184,6 +184,19 @@ impl ClusterServer {
         self.api.store.propose(put_command(&removed)).await.map(drop).map_err(unavailable)
     }
 
+    /// The other members, as they have last described themselves.
+    pub(crate) fn other_servers(&self) -> Vec<Member> {
+        let members = self.api.store.members().borrow().clone();
+        let mut servers = self.peer_client.directory().all_stored();
+        servers.retain(|it| it.number() != self.api.store.id() && members.contains(it.number()));
+        servers
+    }
+
+    /// Fails unless all servers can follow a rotation of the token or the CAs.
+    pub(crate) fn check_rotation(&self) -> Result<(), Status> {
+        version::check_rotation(&self.other_servers())
+    }
+
     /// The members as this server sees them. A follower hears only from the leader.
     pub async fn known_members(&self) -> Result<Vec<MemberView>, Status> {
         self.peer_client.directory().views().await.ok_or_else(|| unavailable("the store is closed"))
@@ -364,6 +377,8 @@ async fn promote(State(server): ServerState, context: RequestContext, body: Body
 /// The request body is the new token; the response is the token in its full format.
 async fn rotate_token(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
     let body = read_body(body).await?;
+    // Also on a follower, because a leader of an earlier version would not refuse.
+    server.check_rotation()?;
     if let Some(answer) = server.forward_to_leader(&context, ROTATE_TOKEN, &body).await {
         return answer;
     }

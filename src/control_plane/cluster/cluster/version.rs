@@ -3,8 +3,12 @@
 //! Every request between servers carries the sender's version, so that a server that was upgraded too far is rejected
 //! with the reason.
 
+use super::Member;
 use skiff_base::version::VERSION;
 use skiff_object::{Reason, Status};
+
+/// The first release that knows the further keys which a rotation of the token or the CAs brings.
+const ROTATING_RELEASE: (u64, u64) = (0, 5);
 
 /// Checks the version of a server that wants to join.
 pub fn check(version: &str) -> Result<(), Status> {
@@ -30,13 +34,32 @@ pub fn check_running(version: &str) -> Result<(), Status> {
     Err(Status::new(Reason::Forbidden, why))
 }
 
+/// Checks that the `others` can follow a rotation. An earlier release would go on with the old keys, and would take the
+/// last volume backup from before the rotation for the newest.
+pub fn check_rotation(others: &[Member]) -> Result<(), Status> {
+    let release = |member: &Member| major_and_minor(member.version.split_once("+skiff")?.1);
+    let is_earlier = |member: &&Member| release(member).is_none_or(|release| release < ROTATING_RELEASE);
+    let names: Vec<&str> = others.iter().filter(is_earlier).map(|member| member.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    let why = format!(
+        "these servers run a version that would go on with the old keys: {}. Upgrade or remove them first; nothing was \
+         changed",
+        names.join(", ")
+    );
+    Err(Status::new(Reason::Forbidden, why))
+}
+
+fn major_and_minor(version: &str) -> Option<(u64, u64)> {
+    let mut parts = version.trim_start_matches('v').split('.');
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
 /// Whether servers of these versions can be in the same cluster.
 fn are_compatible(theirs: &str, ours: &str) -> bool {
-    let parts = |text: &str| {
-        let mut parts = text.trim_start_matches('v').split('.');
-        Some((parts.next()?.parse::<u64>().ok()?, parts.next()?.parse::<u64>().ok()?))
-    };
-    match (parts(theirs), parts(ours)) {
+    match (major_and_minor(theirs), major_and_minor(ours)) {
         (Some((major, minor)), Some((our_major, our_minor))) => major == our_major && minor.abs_diff(our_minor) <= 1,
         _ => false,
     }
@@ -60,5 +83,13 @@ mod tests {
         }
         assert!(check_running("").is_ok() && check_running(VERSION).is_ok());
         assert!(check_running("v1.99.0").unwrap_err().message.contains("one minor version at a time"));
+    }
+
+    #[test]
+    fn a_server_of_an_earlier_release_holds_up_a_rotation() {
+        let versions =
+            [VERSION, "v1.36.2+skiff0.10.0", "v1.37.0+skiff1.0.0", "v1.36.2+skiff0.4.9", "v1.36.0+skiff1", ""];
+        let allows = |version: &str| check_rotation(&[Member { version: version.into(), ..Member::default() }]).is_ok();
+        assert_eq!(versions.map(allows), [true, true, true, false, false, false]);
     }
 }
