@@ -14,7 +14,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
-use tokio::time::Instant;
 
 use crate::answer::Answer;
 use crate::authn::has_bearer;
@@ -38,7 +37,6 @@ pub struct Credential {
     headers: Option<HeaderMap>,
     /// The name of the user before any impersonation.
     user: String,
-    verified_at: Instant,
 }
 
 impl Credential {
@@ -51,16 +49,19 @@ impl Credential {
             path: progress.line.path.clone(),
             headers: needs_headers.then(|| headers.clone()),
             user: user.to_owned(),
-            verified_at: Instant::now(),
         })
     }
 
     /// Returns when the credential no longer authenticates its user.
     pub fn ended(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(rarely(async move {
-            tokio::time::sleep_until(self.verified_at + self.interval()).await;
-            while Box::pin(self.is_valid()).await {
-                tokio::time::sleep(self.interval()).await;
+            loop {
+                // Checks are due at whole seconds, so that thousands of watches wake an idle server only once a second.
+                let past_second = Duration::from_nanos(self.api.clock.elapsed().subsec_nanos().into());
+                tokio::time::sleep(self.interval().saturating_sub(past_second)).await;
+                if !Box::pin(self.is_valid()).await {
+                    break;
+                }
             }
             tracing::debug!(user = self.user, path = self.path, "ending a request whose credential is no longer valid");
         }))
@@ -85,16 +86,17 @@ impl Credential {
 
 /// Cuts the response off when the credential ends. An upgraded connection has no body, and watches for that itself.
 pub fn layer(progress: &RequestState, answer: Answer) -> Answer {
-    match progress.credential() {
-        Some(credential) => answer.map(|body| Body::new(RevocableBody { body, ended: Some(credential.ended()) })),
-        None => answer,
-    }
+    let Some(credential) = progress.credential() else { return answer };
+    let is_watch = progress.line.verb == "watch";
+    answer.map(|body| Body::new(RevocableBody { body, ended: Some(credential.ended()), is_watch }))
 }
 
 struct RevocableBody {
     body: Body,
     /// `None` once the credential has ended.
     ended: Option<BoxFuture<'static, ()>>,
+    /// A watch may end at any time. A log or a download that is cut off must not pass for complete.
+    is_watch: bool,
 }
 
 impl http_body::Body for RevocableBody {
@@ -108,7 +110,7 @@ impl http_body::Body for RevocableBody {
         // First, so that a client which has stopped reading gets nothing more when it goes on.
         if self.ended.as_mut().is_none_or(|ended| ended.poll_unpin(context).is_ready()) {
             self.ended = None;
-            return Poll::Ready(None);
+            return Poll::Ready((!self.is_watch).then(|| Err(axum::Error::new("the credential is no longer valid"))));
         }
         Pin::new(&mut self.body).poll_frame(context)
     }

@@ -6,7 +6,7 @@ for name in gone kept; do k create sa $name; k create clusterrolebinding $name -
 within 20 k --as system:serviceaccount:default:kept get pods || broken "no permissions"
 
 # open NAME COMMAND...: runs a request in the background. $D/NAME.ended appears when it ends.
-open() { { on 0 "${@:2}" >$D/$1.out 2>&1 </dev/null; touch $D/$1.ended; } & disown; }
+open() { { on 0 "${@:2}" >$D/$1.out 2>&1 </dev/null; echo $? >$D/$1.ended; } & disown; }
 state() { [ -e $D/$1.ended ] && echo ended || echo open; }
 watch="$API/api/v1/namespaces/default/pods?watch=1"
 websocket=(--http1.1 -H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Version: 13' -H 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==')
@@ -31,6 +31,7 @@ within 10 grep -q ADDED $D/brief.out || broken "the certificate does not work: $
 
 k delete sa gone >/dev/null
 for kind in "${kinds[@]}"; do within 20 test -e $D/gone-$kind.ended; is "$kind of a deleted account" ended "$(state gone-$kind)"; done
+is "curl's exit code for a log that was cut off" '[1-9][0-9]*' "$(cat $D/gone-log.ended)"
 within 30 test -e $D/brief.ended; is "a watch with an expired certificate" ended "$(state brief)"
 for kind in "${kinds[@]}"; do is "$kind of another account" open "$(state kept-$kind)"; done
 tally
