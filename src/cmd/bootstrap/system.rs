@@ -130,7 +130,8 @@ fn endpoints(config: &BootstrapConfig) -> BootstrapObject {
 }
 
 fn endpoint_slice(config: &BootstrapConfig) -> BootstrapObject {
-    let is_ipv4 = config.servers.first().is_none_or(IpAddr::is_ipv4);
+    // A server without an address advertises 127.0.0.1, and the slice's family cannot change later.
+    let is_ipv4 = config.servers.iter().find(|ip| !ip.is_loopback()).unwrap_or(&config.service_ip).is_ipv4();
     let family = if is_ipv4 { "IPv4" } else { "IPv6" };
 
     // Agents learn all servers from this list, and proxies use the ready ones.
