@@ -112,10 +112,12 @@ def rust_tests(programs: Iterable[cargo.Program], is_chosen: Callable[[str], obj
         for test in program.tests():
             if is_chosen(name := f"{program.name} {test}"):
                 is_large = bool(SEVERAL_NODES.search(name))
+                # A mount namespace that another job makes would keep a copy of their disks mounted, and so block an unmount.
+                isolation = [str(Path(ISOLATE).resolve())] if program.name == "power" else []
                 yield Job(
                     stage=STAGES.get(program.name, "simulations" if EXTRA.search(name) else "units"),
                     name=name,
-                    command=[program.path, "--exact", "--nocapture", test],
+                    command=[*isolation, program.path, "--exact", "--nocapture", test],
                     directory=program.package_dir,
                     variables={"CARGO_MANIFEST_DIR": str(program.package_dir)},
                     slots=1 + is_large,
