@@ -75,6 +75,8 @@ class Cluster:
         self.server_flags = SERVER_FLAGS + (DUAL_STACK_FLAGS if topology.dual_stack else [])
         # Their directories may outlive their objects.
         self.kept_volumes: set[Path] = set()
+        # A copy has saved snapshots, or the cluster has gone back behind one. Such snapshots stay at the destination.
+        self.may_have_diverged = False
         self.ended = threading.Event()
         self.violations: list[str] = []
         self.collectors: list[threading.Thread] = []

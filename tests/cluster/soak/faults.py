@@ -173,6 +173,7 @@ class Faults:
         first.skiff("snapshot", "restore", snapshot)
         self.writes.acknowledged = kept
         self.ledger.was_restored = True
+        self.cluster.may_have_diverged = True
         # A volume that is newer than the snapshot loses its objects. Its data must stay, so it is no leak.
         self.cluster.kept_volumes.update(*(node.volumes() for node in self.cluster.nodes))
         # The snapshot may have old addresses of pods and servers.

@@ -39,8 +39,7 @@ def check_status(cluster: Cluster) -> Iterator[str]:
         for problem in report["problems"]:
             # The copy on the spare host does back up this claim.
             is_expected = all(words in problem["message"] for words in ("default/probe-restored", "another copy of this cluster"))
-            # The snapshots of that copy stay at the destination, like those of a server that was ahead of a reset.
-            is_expected |= problem["reason"] == "SnapshotsDiverged"
+            is_expected |= cluster.may_have_diverged and problem["reason"] == "SnapshotsDiverged"
             if not is_expected and not (is_upgrading and problem["reason"] == "VersionSkew"):
                 yield f"status on {host.name}: {problem['reason']} {problem['message']}"
 

@@ -61,6 +61,7 @@ class Spare:
         for claim in PROBES:
             write(self.note_of(claim), self.note)
         self.complete(self.cluster.api, "VolumeBackup", f"live{number}", {"claimName": RESTORED})
+        self.cluster.may_have_diverged |= not is_drill
         self.restore(["--drill"] if is_drill else [])
 
         volume = self.api.get(f"{CLAIMS}/{RESTORED}")["spec"]["volumeName"]
