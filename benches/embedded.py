@@ -19,6 +19,8 @@ from node import NAME, imitate_a_usual_host, lab, memory_mib
 NAMESPACE = f"lab-{NAME}-1"
 START_SECS_MAX = 60
 SETTLE_SECS = 3
+# A stopped node keeps its bridge, so the two nodes of one host need different ranges.
+RANGES = {"file": [], "plain": ["--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]}
 
 
 def processes() -> list[int]:
@@ -32,7 +34,7 @@ def start_once(binary: str, data: pathlib.Path, path: str) -> dict[str, float]:
     ready = data.with_suffix(".ready")
     ready.unlink(missing_ok=True)
     command = ["ip", "netns", "exec", NAMESPACE, "env", f"PATH={path}", binary, "server", f"--data-dir={data}", f"--ready-file={ready}"]
-    command += [f"--write-kubeconfig={data}/kubeconfig", "--config=/dev/null"]
+    command += [f"--write-kubeconfig={data}/kubeconfig", "--config=/dev/null", *RANGES[data.name]]
 
     began = time.monotonic()
     server = subprocess.Popen(command, stderr=subprocess.DEVNULL)
