@@ -95,9 +95,10 @@ pub fn write_together(files: &[(&Path, &[u8])], mode: u32) -> Result<(), FileErr
         .try_for_each(|folder| File::open(folder).and_then(|it| it.sync_all()).map_err(failed("sync", folder)))
 }
 
+/// The name has the ID of the thread, so that two threads which write one file do not take each other's draft.
 fn draft_of(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.new", std::process::id()));
+    name.push(format!(".{}.new", nix::unistd::gettid()));
     path.with_file_name(name)
 }
 
@@ -180,6 +181,20 @@ mod tests {
         write_atomic(&path, b"two", 0o600).unwrap();
         assert_eq!(read_if_exists(&path).unwrap().as_deref(), Some("two"));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn threads_that_write_one_file_all_succeed() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = &folder.path().join("token");
+        std::thread::scope(|threads| {
+            for writer in 0..4 {
+                threads.spawn(move || (0..20).for_each(|round| write_atomic(path, &[writer, round], 0o600).unwrap()));
+            }
+        });
+
+        assert_eq!(fs::read(path).unwrap()[1], 19);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
