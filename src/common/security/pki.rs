@@ -32,13 +32,13 @@ const SHARED: &[&str] = &[
 
 /// Hashes of the server CA's earlier files, which existing join tokens contain. Exists after a rotation of the CAs.
 pub const FORMER_HASHES: &str = "server-ca.former";
-/// Encrypts the join tokens in the store: the server CA's key, but during a rotation still the old one. Exists after the
-/// first rotation of the CAs.
+/// This key encrypts the join tokens in the store. It is the server CA's key, but the old one until a rotation is
+/// finished. The file exists after the first rotation of the CAs.
 pub(super) const SEALING_KEY: &str = "join-token.key";
-/// The keys that [`SEALING_KEY`] had before, as a list in JSON with the newest first. They only decrypt.
+/// This file lists the earlier keys of [`SEALING_KEY`] in JSON, with the newest first. They only decrypt.
 pub(super) const FORMER_SEALING_KEYS: &str = "join-token.former";
 const SHARED_IF_PRESENT: [&str; 3] = [FORMER_HASHES, SEALING_KEY, FORMER_SEALING_KEYS];
-/// Signs and verifies the tokens of service accounts.
+/// This key signs and verifies the tokens of service accounts.
 pub const SERVICE_KEY: &str = "service.key";
 
 /// File names of the certificate authorities, without the extension.
@@ -122,14 +122,14 @@ impl Pki {
         SHARED.iter().chain(present).map(read).collect()
     }
 
-    /// A secret that all servers have. It changes when a rotation of the CAs is finished.
+    /// Returns a secret that all servers have. It changes when a rotation of the CAs is finished.
     pub fn sealing_key(&self) -> Result<String, SecurityError> {
         let mut files = self.shared()?;
         let key = files.remove(SEALING_KEY).or_else(|| files.remove("server-ca.key"));
         key.ok_or_else(|| SecurityError::damaged("server-ca.key", "the file is missing"))
     }
 
-    /// [`Pki::sealing_key`], followed by the keys with which other servers encrypt or have encrypted.
+    /// Returns [`Pki::sealing_key`], followed by the keys with which other servers encrypt or have encrypted.
     pub fn sealing_keys(&self) -> Result<Vec<String>, SecurityError> {
         let mut files = self.shared()?;
         let former = rotation::former_sealing_keys(&files)?;

@@ -19,7 +19,7 @@ use skiff_base::hex::hex;
 
 /// The shared files for the next start. They are in one file, so that they change atomically.
 const STAGED: &str = "staged.json";
-/// Divides the key file of service accounts during a rotation. Readers of PEM skip it.
+/// This line divides the key file of service accounts during a rotation. Readers of PEM skip it.
 const OLD_SERVICE_KEYS: &str = "# The following keys verify tokens until the rotation of the CAs is finished.\n";
 /// A stored token that is older than so many rotations is forgotten. Each server still has it in a file.
 const FORMER_SEALING_KEYS_MAX: usize = 16;
@@ -153,6 +153,8 @@ pub(super) fn apply_staged(folder: &Path) -> Result<(), SecurityError> {
     unstage(folder)
 }
 
+/// Makes `pki` accept the tokens that `next` signs.
+///
 /// Pods get their tokens from one server and show them to another, which may not have restarted yet.
 pub(super) fn accept_tokens_of(pki: &Pki, next: &SharedFiles) -> Result<(), SecurityError> {
     pki.token_key.accept_next(file(next, SERVICE_KEY)?).map_err(|why| SecurityError::damaged(SERVICE_KEY, why))
@@ -164,7 +166,7 @@ pub(super) fn former_sealing_keys(files: &SharedFiles) -> Result<Vec<String>, Se
     serde_json::from_str(json).map_err(|_| SecurityError::damaged(FORMER_SEALING_KEYS, "expected a list in JSON"))
 }
 
-/// Only now do all servers have the key of the new server CA.
+/// Makes the key of the new server CA encrypt the join tokens. All servers have that key only when a rotation finishes.
 fn replace_sealing_key(files: &mut SharedFiles) -> Result<(), SecurityError> {
     let new = file(files, "server-ca.key")?.to_owned();
     let Some(old) = files.insert(SEALING_KEY.into(), new.clone()).filter(|old| *old != new) else { return Ok(()) };
@@ -176,7 +178,7 @@ fn replace_sealing_key(files: &mut SharedFiles) -> Result<(), SecurityError> {
     Ok(())
 }
 
-/// The position of the copy of the first certificate that the old authority has signed.
+/// Finds the position of the copy of the first certificate that the old authority has signed.
 fn cross_signed_at(all: &[CertificateDer<'_>]) -> Option<usize> {
     (1..all.len()).find(|at| has_same_key(&all[0], &all[*at]))
 }
@@ -258,7 +260,7 @@ mod tests {
         Pki::open(folder, Vec::new(), NOW).unwrap()
     }
 
-    /// A server before, during and after a rotation. The first two have staged their next step.
+    /// Returns a server before, during and after a rotation. The first two have staged their next step.
     fn rotated(folder: &Path) -> [Pki; 3] {
         let before = start(folder);
         stage(&before, &begin(&before.shared().unwrap(), &SharedFiles::new(), NOW).unwrap()).unwrap();

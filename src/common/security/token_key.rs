@@ -28,7 +28,7 @@ pub struct TokenKey {
     signing: EncodingKey,
     header: Header,
     verifying: Vec<VerifyingKey>,
-    /// The key that signs after the next start. Servers that have restarted sign with it already.
+    /// This key signs after the next start. Servers that have restarted sign with it already.
     next: RwLock<Option<VerifyingKey>>,
 }
 
@@ -69,7 +69,7 @@ impl TokenKey {
         Ok(Self { signing, header, verifying, next: RwLock::default() })
     }
 
-    /// Also accepts the tokens that the key file `pem` signs.
+    /// Accepts the tokens that the key file `pem` signs, in addition to those of the current keys.
     pub(crate) fn accept_next(&self, pem: &str) -> Result<(), KeyError> {
         let signer = Self::from_pem(pem)?.verifying.into_iter().next();
         let signer = signer.filter(|signer| self.verifying.iter().all(|known| known.id != signer.id));
