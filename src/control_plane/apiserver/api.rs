@@ -26,6 +26,7 @@ use crate::dialer::Dialer;
 use crate::extension::Extension;
 use crate::flow::Flow;
 use crate::health::{Health, Page};
+use crate::layers::revocation::CredentialsInUse;
 use crate::leader_link::LeaderForwarder;
 use crate::metrics::Metrics;
 use crate::openapi::DescriptionCache;
@@ -63,6 +64,7 @@ pub struct Api {
     /// Field descriptions for OpenAPI.
     pub descriptions: DescriptionCache,
     pub(super) costly: CostlyRequests,
+    pub(super) credentials: CredentialsInUse,
     pub(super) uploads: Uploads,
     pub(super) refusals: Refusals,
     /// Serializes writes that are charged to the quotas of a namespace.
@@ -122,6 +124,7 @@ impl Api {
             audit: OnceLock::new(),
             descriptions: DescriptionCache::default(),
             costly: CostlyRequests::new(clock.clone()),
+            credentials: CredentialsInUse::default(),
             uploads: Uploads::default(),
             refusals: Refusals::default(),
             quota_turns: Turns::for_each(1),

@@ -57,8 +57,8 @@ pub struct RequestState {
     /// Arrival time, relative to process start.
     pub received: Duration,
     user: OnceLock<Arc<User>>,
-    /// Only of long-running requests.
-    credential: OnceLock<Arc<Credential>>,
+    /// Only long-running requests keep their credential.
+    credential: OnceLock<Credential>,
     seat: Mutex<Option<Seat>>,
 }
 
@@ -85,12 +85,12 @@ impl RequestState {
         let _ = self.user.set(user);
     }
 
-    pub(crate) fn credential(&self) -> Option<Arc<Credential>> {
-        self.credential.get().cloned()
+    pub(crate) fn credential(&self) -> Option<&Credential> {
+        self.credential.get()
     }
 
     pub(crate) fn set_credential(&self, credential: Credential) {
-        let _ = self.credential.set(Arc::new(credential));
+        let _ = self.credential.set(credential);
     }
 
     pub fn set_seat(&self, seat: Seat) {

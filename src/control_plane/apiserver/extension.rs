@@ -14,6 +14,7 @@ use skiff_object::Timestamp;
 
 pub use super::costly::{party, too_many};
 pub use super::layers::authentication::begin_audit;
+pub use super::layers::revocation::Credential;
 pub use super::router::for_users;
 
 /// Endpoints whose handlers do their own authentication, and report its result to [`begin_audit`].

@@ -18,6 +18,7 @@ use skiff_apiserver::Api;
 use skiff_apiserver::answer::{Answer, LongRunningResponse, read_body_up_to, text};
 use skiff_apiserver::authz::is_node;
 use skiff_apiserver::context::RequestState;
+use skiff_apiserver::extension::Credential;
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
 use skiff_object::{Reason, Status, User};
@@ -65,6 +66,12 @@ impl TunnelServer {
         name.map(str::to_owned).ok_or_else(|| forbidden("only nodes of this cluster may use this endpoint"))
     }
 
+    /// Returns the caller's certificate as the credential with which its request has to end.
+    fn credential(&self, progress: &RequestState) -> Result<Credential, Status> {
+        let credential = Credential::of(&self.api, &progress.peer, &HeaderMap::new(), &self.user(progress)?.name);
+        credential.ok_or_else(|| forbidden("this endpoint needs a client certificate"))
+    }
+
     fn check_server(&self, progress: &RequestState) -> Result<(), Status> {
         match self.user(progress)?.name == SERVER_USER {
             true => Ok(()),
@@ -82,9 +89,10 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, Status> {
     value.ok_or_else(|| Status::bad_request(format!("the header {name} is missing")))
 }
 
-/// Streams one line per dial request, until the connection closes or this server stops.
+/// Streams one line per dial request, until the connection closes, the certificate expires or this server stops.
 async fn session(State(server): Server, axum::Extension(progress): RequestExtension) -> Result<Answer, Status> {
     let node = server.node(&progress)?;
+    let revoked = server.credential(&progress)?.ended();
     tracing::info!(node, address = %progress.peer.address, "an agent opened a tunnel");
     let session = server.dialer.sessions.begin(&node);
     let requests = stream::unfold(session, |mut session| async move {
@@ -93,7 +101,8 @@ async fn session(State(server): Server, axum::Extension(progress): RequestExtens
         line.push(b'\n');
         Some((Ok::<_, Infallible>(Bytes::from(line)), session))
     });
-    let mut answer = Answer::new(Body::from_stream(requests.take_until(stopping(&server.api.scope))));
+    let requests = requests.take_until(stopping(&server.api.scope)).take_until(revoked);
+    let mut answer = Answer::new(Body::from_stream(requests));
     answer.extensions_mut().insert(LongRunningResponse);
     Ok(answer)
 }
@@ -113,9 +122,10 @@ async fn stream(
         sessions.deliver(&node, id, Err(io::Error::other(String::from_utf8_lossy(why.as_bytes()))));
         return Ok(text(200, ""));
     }
+    let credential = server.credential(&progress)?;
     let (near, written) = writer();
-    match sessions.deliver(&node, id, Ok(connection(bytes_of(body), near))) {
-        true => Ok(Answer::new(Body::from_stream(written))),
+    match sessions.deliver(&node, id, Ok(connection(bytes_of(credential.guard(body)), near))) {
+        true => Ok(Answer::new(credential.guard(Body::from_stream(written)))),
         false => Err(Status::new(Reason::Gone, "the dial request is no longer pending")),
     }
 }
@@ -140,12 +150,13 @@ async fn connect(
     body: Body,
 ) -> Result<Answer, Status> {
     server.check_server(&progress)?;
+    let credential = server.credential(&progress)?;
     let (node, target) = (header(&headers, NODE_NAME)?, header(&headers, TARGET)?);
     let connected = server.dialer.connect_for_peer(node, target).await;
     let connected = connected.ok_or_else(|| Status::new(Reason::NotFound, "this server cannot reach the node"))?;
     let wire = connected.map_err(|error| Status::new(Reason::ServiceUnavailable, error.to_string()))?;
     let (to_peer, written) = writer();
-    let peer = Side { source: bytes_of(body), sink: Writer(to_peer) };
+    let peer = Side { source: bytes_of(credential.guard(body)), sink: Writer(to_peer) };
     let scope = &server.api.scope;
     let stop = stopping(scope);
     #[expect(clippy::disallowed_methods, reason = "one stream")]
@@ -156,7 +167,7 @@ async fn connect(
             () = stop => (),
         }
     });
-    Ok(Answer::new(Body::from_stream(written)))
+    Ok(Answer::new(credential.guard(Body::from_stream(written))))
 }
 
 fn stopping(scope: &Scope) -> BoxFuture<'static, ()> {

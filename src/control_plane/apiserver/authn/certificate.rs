@@ -44,12 +44,21 @@ impl Certificates {
     }
 
     pub fn user(&self, chain: &[CertificateDer<'static>], now_secs: i64) -> Result<Arc<User>, Refused> {
+        self.verify(chain, now_secs).map(|verified| verified.user)
+    }
+
+    /// Returns the last second in which the chain is valid, or `None` if it is refused at `now_secs`.
+    pub fn last_valid_secs(&self, chain: &[CertificateDer<'static>], now_secs: i64) -> Option<i64> {
+        self.verify(chain, now_secs).ok().map(|verified| verified.until_secs)
+    }
+
+    fn verify(&self, chain: &[CertificateDer<'static>], now_secs: i64) -> Result<VerifiedCertificate, Refused> {
         let leaf = chain.first().ok_or_else(|| Refused::because("no certificate"))?;
         if let Some(known) = self.lock().get_mut(leaf.as_ref()).filter(|known| now_secs <= known.until_secs) {
             if std::mem::replace(&mut known.sampled_secs, now_secs) != now_secs {
                 LIFETIME.with(&[]).observe_number((known.until_secs - now_secs) as f64);
             }
-            return Ok(known.user.clone());
+            return Ok(known.clone());
         }
 
         // Without the lock, so that agents which reconnect do not delay the requests of others.
@@ -70,7 +79,7 @@ impl Certificates {
             remembered.clear();
         }
         remembered.insert(leaf.to_vec(), known.clone());
-        Ok(known.user)
+        Ok(known)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Vec<u8>, VerifiedCertificate>> {

@@ -6,6 +6,7 @@
 
 mod certificate;
 mod credentials;
+mod grounds;
 mod impersonate;
 pub mod legacy;
 mod legacy_labels;
@@ -30,6 +31,7 @@ use skiff_security::tokens::TokenKey;
 use skiff_store::Store;
 
 pub use credentials::remove as remove_credentials;
+pub(crate) use grounds::{Grounds, WebhookVerdict};
 pub use impersonate::impersonate;
 pub use token_file::StaticTokens;
 
@@ -278,8 +280,7 @@ impl Authn {
     }
 
     fn bootstrap_user(&self, id: &str, secret: &str) -> Result<Arc<User>, Refused> {
-        let key = Key::of("secrets", "kube-system", &format!("bootstrap-token-{id}"));
-        let object = self.objects.get(&key).ok_or_else(|| Refused::because("no such bootstrap token"))?;
+        let object = self.objects.get(&bootstrap_key(id)).ok_or_else(|| Refused::because("no such bootstrap token"))?;
         let tree = object.tree();
         let data = |name: &str| secret_text(&tree, name);
         let is_good = tree.text("type") == "bootstrap.kubernetes.io/token"
@@ -307,9 +308,9 @@ impl Authn {
     }
 }
 
-/// Whether the request has a bearer token, also in a WebSocket's list of protocols.
-pub(crate) fn has_bearer(headers: &HeaderMap) -> bool {
-    matches!(bearer(headers), Ok(Some(_)))
+/// Returns the request's bearer token, which may be in a WebSocket's list of protocols.
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<String> {
+    bearer(headers).ok().flatten()
 }
 
 fn unauthorized(why: Refused) -> Status {
@@ -332,6 +333,10 @@ fn bootstrap_token(token: &str) -> Option<(&str, &str)> {
     let (id, secret) = token.split_once('.')?;
     let lower = |text: &str| text.bytes().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
     (id.len() == 6 && secret.len() == 16 && lower(id) && lower(secret)).then_some((id, secret))
+}
+
+fn bootstrap_key(id: &str) -> Key {
+    Key::of("secrets", "kube-system", &format!("bootstrap-token-{id}"))
 }
 
 fn secret_text(secret: &Tree, name: &str) -> String {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::legacy::{self, LegacyUse};
-use super::{Objects, Refused, TokenUser, secret_text};
+use super::{Grounds, Objects, Refused, TokenUser, secret_text};
 use crate::audit;
 use skiff_object::{Key, Timestamp, User};
 use skiff_security::same_secret;
@@ -77,6 +77,26 @@ impl ServiceAccounts {
             });
         }
         Ok(TokenUser { user: user_of(&claims, &bound), audiences })
+    }
+
+    /// Returns what [`ServiceAccounts::user`] depends on, or `None` if this is no valid token of a service account.
+    pub(crate) fn grounds(&self, token: &str, objects: &dyn Objects, now: Timestamp) -> Option<Grounds> {
+        let claims = self.claims(token, now).ok()?;
+        let bound = claims.bound()?;
+        let key = |resource: &str, object: &Ref| Key::of(resource, &bound.namespace, &object.name);
+
+        let mut keys = vec![key("serviceaccounts", &bound.serviceaccount)];
+        keys.extend(bound.secret.as_ref().map(|secret| key("secrets", secret)));
+        match (&bound.pod, &bound.node) {
+            (Some(pod), _) => keys.push(key("pods", pod)),
+            (None, Some(node)) => keys.push(Key::of("nodes", "", &node.name)),
+            (None, None) => (),
+        }
+
+        // An object that a finalizer holds ends the token without another change.
+        let deletions = keys.iter().filter_map(|key| objects.get(key)?.meta().deletion_timestamp());
+        let until_secs = deletions.map(|since| (since + DELETION_LEEWAY).as_secs()).chain(claims.exp).min();
+        Some(Grounds { objects: keys, until_secs })
     }
 
     fn claims(&self, token: &str, now: Timestamp) -> Result<Arc<Claims>, Refused> {

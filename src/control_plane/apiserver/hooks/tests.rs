@@ -255,6 +255,24 @@ async fn webhooks_authenticate_and_authorize_requests() {
 }
 
 #[tokio::test]
+async fn a_long_request_outlasts_an_outage_of_the_webhook_but_not_its_denial() {
+    // The webhook accepts the token, fails with a status that is not retried, and then refuses the token.
+    let server = TestWebhook::start(|review, turn| match turn {
+        0 => by_token(review, turn),
+        1 => (404, json!({})),
+        _ => (200, json!({"status": {"authenticated": false}})),
+    });
+    let (server, world) = (server.await, world().await);
+    assert!(world.api.authn.webhook.set(server.tokens(0)).is_ok());
+
+    let peer = crate::context::Peer { certificates: Vec::new(), ..(*world.admin()).clone() };
+    let headers = HeaderMap::from_iter([(header::AUTHORIZATION, "Bearer good".parse().unwrap())]);
+    let credential = crate::extension::Credential::of(&world.api, &peer, &headers, "ann").unwrap();
+    tokio::time::timeout(Duration::from_secs(120), credential.ended()).await.unwrap();
+    assert_eq!(server.asked(), 3);
+}
+
+#[tokio::test]
 async fn an_unreachable_webhook_reports_a_dial_error() {
     let mut server = TestWebhook::start(by_name).await;
     server.kubeconfig.server = "https://localhost:1/review".into();

@@ -32,7 +32,7 @@ async fn identify(api: &Arc<Api>, progress: &RequestState, headers: &HeaderMap) 
     peer.identify(&user);
     api.metrics.authenticated.with(&[known_name(&user.name)]).add(1);
     if is_long(line)
-        && let Some(credential) = Credential::of(api, progress, headers, &user.name)
+        && let Some(credential) = Credential::of(api, peer, headers, &user.name)
     {
         progress.set_credential(credential);
     }

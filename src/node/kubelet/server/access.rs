@@ -58,6 +58,11 @@ impl Peer {
         Source::Account(self.name.as_str().into())
     }
 
+    /// Returns the token that decides about a request. The certificate of an administrator takes precedence.
+    pub fn token<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        bearer(headers).filter(|_| !self.is_master())
+    }
+
     pub fn is_node_or_server(&self) -> bool {
         self.is_master() || self.groups.iter().any(|group| group == "system:nodes")
     }
@@ -105,14 +110,17 @@ impl Access {
         if allowed { Ok(()) } else { Err(Failure::new(StatusCode::FORBIDDEN, refused())) }
     }
 
+    /// Asks the API server for the user of `token`. Returns `None` if the server refuses the token.
+    pub async fn user_of(&self, token: &str) -> Result<Option<Tree>, Failure> {
+        let review = self.post(&TOKEN_REVIEW, json!({ "token": token })).await?;
+        let is_valid = review.flag("status.authenticated") == Some(true);
+        Ok(is_valid.then(|| review.at("status.user").cloned().unwrap_or_default()))
+    }
+
     async fn judge(&self, peer: &Peer, token: Option<&str>, verb: &str, parts: &[&str]) -> Result<bool, Failure> {
         let user = match token {
             Some(token) => {
-                let review = self.post(&TOKEN_REVIEW, json!({ "token": token })).await?;
-                if review.flag("status.authenticated") != Some(true) {
-                    return Err(Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized"));
-                }
-                review.at("status.user").cloned().unwrap_or_default()
+                self.user_of(token).await?.ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized"))?
             }
             None => json!({ "username": peer.name, "groups": peer.groups }),
         };

@@ -6,6 +6,7 @@ mod access;
 mod answer;
 mod cadvisor;
 mod configuration;
+mod credential;
 mod forward;
 mod images;
 mod local_volumes;
@@ -27,7 +28,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Bytes, Frame, Incoming};
+use hyper::body::{Body, Bytes, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls_pki_types::CertificateDer;
@@ -39,6 +40,7 @@ use tokio_rustls::TlsAcceptor;
 
 use self::access::{Access, Peer};
 use self::answer::{Answer, Failure, bytes, text};
+use self::credential::Credential;
 use self::route::{Place, Query, Route};
 use self::websocket::Wanted;
 use super::config::ServingTls;
@@ -77,7 +79,7 @@ pub enum ServeError {
 pub struct Server {
     ctx: ContextRef,
     pods: Arc<Pods>,
-    access: Access,
+    access: Arc<Access>,
     jobs: Arc<Jobs>,
     budget: Arc<Budget>,
     scope: Scope,
@@ -95,24 +97,26 @@ impl Server {
         gateway: Option<Arc<dyn skiff_restic::Gateway>>,
     ) -> Arc<Self> {
         let jobs = Jobs::start(scope, ctx.clone(), pods.clone(), gateway);
-        let access = Access::new(ctx.clone());
+        let access = Arc::new(Access::new(ctx.clone()));
         let budget = Budget::new("kubelet", ctx.config.connection_limits);
         Arc::new(Self { ctx, pods, access, jobs, budget, scope: scope.child("kubelet server") })
     }
 
     /// Serves until the scope stops.
     pub async fn run(self: Arc<Self>) -> Result<(), ServeError> {
-        let acceptor = TlsAcceptor::from(Arc::new(tls_config(&self.ctx.config.tls)?));
+        let verifier = client_verifier(&self.ctx.config.tls)?;
+        let acceptor = TlsAcceptor::from(Arc::new(tls_config(&self.ctx.config.tls, verifier.clone())?));
         let address = self.ctx.config.listen;
         let listener = TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })?;
         loop {
             let (tcp, _, place) = self.budget.accept(&listener).await;
             let server = self.clone();
             let acceptor = acceptor.clone();
+            let verifier = verifier.clone();
             #[expect(clippy::disallowed_methods, reason = "one connection")]
             self.scope.spawn("kubelet connection", async move {
                 tokio::select! {
-                    () = server.connection(tcp, acceptor, &place) => (),
+                    () = server.connection(tcp, acceptor, &verifier, &place) => (),
                     () = place.closed() => (),
                     () = server.scope.stopping() => (),
                 }
@@ -120,23 +124,43 @@ impl Server {
         }
     }
 
-    async fn connection(&self, tcp: TcpStream, acceptor: TlsAcceptor, place: &Arc<listener::Place>) {
+    async fn connection(
+        &self,
+        tcp: TcpStream,
+        acceptor: TlsAcceptor,
+        verifier: &ChainVerifier,
+        place: &Arc<listener::Place>,
+    ) {
         let _ = tcp.set_nodelay(true);
         let Ok(Ok(tls)) = tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(place.meter(tcp))).await else {
             return;
         };
-        let peer = Peer::of(tls.get_ref().1.peer_certificates().and_then(<[_]>::first));
+
+        // A handshake that resumes a session does not verify the certificate again.
+        let chain = tls.get_ref().1.peer_certificates();
+        let validity = chain.map(|chain| verifier.accepts_until(chain, self.ctx.now().as_secs()));
+        let Ok(last_valid_secs) = validity.transpose() else { return };
+        let credential = Credential::new(self.access.clone(), self.ctx.clock.clone(), last_valid_secs);
+
+        let peer = Peer::of(chain.and_then(<[_]>::first));
         if peer.is_node_or_server() {
             place.identify(Class::Member, peer.source());
         }
 
-        let service = service_fn(|request| self.serve(request, &peer, place).map(Ok::<_, std::convert::Infallible>));
+        let service =
+            service_fn(|request| self.serve(request, &peer, &credential, place).map(Ok::<_, std::convert::Infallible>));
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEADERS_LIMIT);
-        let _ = builder.serve_connection(TokioIo::new(tls), service).with_upgrades().await;
+        credential.limit(builder.serve_connection(TokioIo::new(tls), service).with_upgrades()).await;
     }
 
-    async fn serve(&self, request: Request<Incoming>, peer: &Peer, place: &listener::Place) -> Answer {
+    async fn serve(
+        &self,
+        request: Request<Incoming>,
+        peer: &Peer,
+        credential: &Arc<Credential>,
+        place: &listener::Place,
+    ) -> Answer {
         let path = request.uri().path();
         if path == skiff_runtime::images::peers::PATH && peer.is_node_or_server() {
             let query = Query::parse(request.uri().query().unwrap_or_default());
@@ -148,13 +172,25 @@ impl Server {
         // Only now: any pod has a token that authenticates, and few have one that is authorized.
         place.identify(Class::User, peer.source());
 
-        match Route::parse(path) {
-            Some(route) => self.answer(route, request).await.unwrap_or_else(Failure::into_answer),
+        credential.set_token(peer.token(request.headers()));
+        let answer = match Route::parse(path) {
+            Some(route) => self.answer(route, request, credential).await.unwrap_or_else(Failure::into_answer),
             None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+        };
+
+        // The idle connection of a scraper must cause no reviews of its token.
+        if answer.status() != StatusCode::SWITCHING_PROTOCOLS && answer.body().size_hint().exact().is_some() {
+            credential.set_token(None);
         }
+        answer
     }
 
-    async fn answer(&self, route: Route, request: Request<Incoming>) -> Result<Answer, Failure> {
+    async fn answer(
+        &self,
+        route: Route,
+        request: Request<Incoming>,
+        credential: &Arc<Credential>,
+    ) -> Result<Answer, Failure> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let cri = &self.ctx.cri;
         let internal = |error: skiff_cri::client::CriError| Failure::internal(error.to_string());
@@ -209,7 +245,7 @@ impl Server {
                 let command = query.all("command");
                 let url =
                     cri.exec(&id, command, wanted.tty, wanted.stdin, wanted.stdout, stderr).await.map_err(internal)?;
-                streams::exec(&self.scope, request, &url, wanted).await
+                streams::exec(&self.scope, credential.clone(), request, &url, wanted).await
             }
             Route::Attach(place) => {
                 let id = self.running(&place)?;
@@ -219,7 +255,7 @@ impl Server {
                 wanted.tty = pod.container(&place.container).is_some_and(|(_, container)| container.tty);
                 let stderr = wanted.stderr && !wanted.tty;
                 let url = cri.attach(&id, wanted.stdin, wanted.tty, wanted.stdout, stderr).await.map_err(internal)?;
-                streams::exec(&self.scope, request, &url, wanted).await
+                streams::exec(&self.scope, credential.clone(), request, &url, wanted).await
             }
             Route::PortForward { namespace, pod, uid } => {
                 let (_, seen) = self.find(&namespace, &pod, uid.as_deref())?;
@@ -227,7 +263,7 @@ impl Server {
                 let sandbox = sandbox.ok_or_else(|| Failure::bad_request(format!("pod {pod:?} is not running")))?;
                 let ports = query.all("port").iter().filter_map(|port| port.parse().ok()).collect();
                 let url = cri.port_forward(&sandbox.id, ports).await.map_err(internal)?;
-                streams::port_forward(&self.scope, request, &url).await
+                streams::port_forward(&self.scope, credential.clone(), request, &url).await
             }
             Route::Run(place) => {
                 let id = self.running(&place)?;
@@ -375,10 +411,13 @@ fn instance_for_logs<'a>(
     })
 }
 
-fn tls_config(tls: &ServingTls) -> Result<rustls::ServerConfig, ServeError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+fn client_verifier(tls: &ServingTls) -> Result<Arc<ChainVerifier>, ServeError> {
     let authorities: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(tls.client_ca_pem.as_bytes()).collect();
-    let verifier = Arc::new(ChainVerifier::new(&authorities?)?.allow_unauthenticated());
+    Ok(Arc::new(ChainVerifier::new(&authorities?)?.allow_unauthenticated()))
+}
+
+fn tls_config(tls: &ServingTls, verifier: Arc<ChainVerifier>) -> Result<rustls::ServerConfig, ServeError> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)

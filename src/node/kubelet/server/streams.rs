@@ -2,6 +2,8 @@
 //!
 //! The runtime's streaming server uses SPDY. SPDY clients are connected directly; WebSocket is translated.
 
+use std::sync::Arc;
+
 use http::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty};
@@ -12,6 +14,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::answer::{Answer, Failure, empty};
+use super::credential::Credential;
 use super::forward;
 use super::websocket::{self, Wanted};
 use skiff_base::service::Scope;
@@ -31,13 +34,18 @@ const PASSED_ON: [&str; 6] =
     ["Upgrade", "Connection", STREAM_PROTOCOL, "Sec-WebSocket-Protocol", "Sec-WebSocket-Key", "Sec-WebSocket-Version"];
 
 /// Proxies an exec or attach request to the streaming `url`.
-pub async fn exec(scope: &Scope, request: Request<Incoming>, url: &str, wanted: Wanted) -> Result<Answer, Failure> {
+pub async fn exec(
+    scope: &Scope,
+    credential: Arc<Credential>,
+    request: Request<Incoming>,
+    url: &str,
+    wanted: Wanted,
+) -> Result<Answer, Failure> {
     match chosen(request.headers(), &websocket::PROTOCOLS) {
         Some(protocol) => {
             let (runtime, _) = upgrade(scope, url, spdy_headers(RUNTIME_PROTOCOL)).await?;
             let (client, answer) = accept_websocket(request, protocol)?;
-            #[expect(clippy::disallowed_methods, reason = "one stream")]
-            scope.spawn("exec stream", async move {
+            spawn(scope, "exec stream", credential, async move {
                 let Ok(client) = client.await else { return };
                 let client = server_side(client).await;
                 if let Err(error) = websocket::translate(client, TokioIo::new(runtime), wanted).await {
@@ -46,19 +54,23 @@ pub async fn exec(scope: &Scope, request: Request<Incoming>, url: &str, wanted: 
             });
             Ok(answer)
         }
-        None => join(scope, request, url, Streams::Any).await,
+        None => join(scope, credential, request, url, Streams::Any).await,
     }
 }
 
 /// Proxies a port-forward to the streaming `url`.
-pub async fn port_forward(scope: &Scope, request: Request<Incoming>, url: &str) -> Result<Answer, Failure> {
+pub async fn port_forward(
+    scope: &Scope,
+    credential: Arc<Credential>,
+    request: Request<Incoming>,
+    url: &str,
+) -> Result<Answer, Failure> {
     let Some(protocol) = chosen(request.headers(), &[websocket::TUNNEL]) else {
-        return join(scope, request, url, Streams::PortForward).await;
+        return join(scope, credential, request, url, Streams::PortForward).await;
     };
     let (runtime, _) = upgrade(scope, url, spdy_headers("portforward.k8s.io")).await?;
     let (client, answer) = accept_websocket(request, protocol)?;
-    #[expect(clippy::disallowed_methods, reason = "one stream")]
-    scope.spawn("port-forward stream", async move {
+    spawn(scope, "port-forward stream", credential, async move {
         let Ok(client) = client.await else { return };
         let client = server_side(client).await;
         let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
@@ -78,7 +90,13 @@ enum Streams {
 }
 
 /// Forwards the upgrade request and connects both sides.
-async fn join(scope: &Scope, mut request: Request<Incoming>, url: &str, streams: Streams) -> Result<Answer, Failure> {
+async fn join(
+    scope: &Scope,
+    credential: Arc<Credential>,
+    mut request: Request<Incoming>,
+    url: &str,
+    streams: Streams,
+) -> Result<Answer, Failure> {
     if !request.headers().contains_key(UPGRADE) {
         return Err(Failure::new(StatusCode::BAD_REQUEST, "you must request an upgrade to SPDY/3.1 or WebSocket"));
     }
@@ -90,8 +108,7 @@ async fn join(scope: &Scope, mut request: Request<Incoming>, url: &str, streams:
     let headers: HeaderMap = passed.filter_map(|(name, value)| Some((name.ok()?, value))).collect();
     let is_spdy = !handshake::is_upgrade(&headers);
     let (runtime, answered) = upgrade(scope, url, headers).await?;
-    #[expect(clippy::disallowed_methods, reason = "one stream")]
-    scope.spawn("stream", async move {
+    spawn(scope, "stream", credential, async move {
         let Ok(client) = client.await else { return };
         let (client, runtime) = (TokioIo::new(client), TokioIo::new(runtime));
         // Streams end when either side closes the connection.
@@ -104,6 +121,17 @@ async fn join(scope: &Scope, mut request: Request<Incoming>, url: &str, streams:
     let mut answer = empty(StatusCode::SWITCHING_PROTOCOLS);
     *answer.headers_mut() = answered;
     Ok(answer)
+}
+
+/// Runs a stream, which outlives the task of its connection, for as long as its credential is valid.
+fn spawn(
+    scope: &Scope,
+    name: &'static str,
+    credential: Arc<Credential>,
+    stream: impl Future<Output = ()> + Send + 'static,
+) {
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
+    scope.spawn(name, async move { credential.limit(stream).await });
 }
 
 /// Negotiates the WebSocket subprotocol.
