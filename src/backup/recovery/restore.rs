@@ -33,6 +33,9 @@ use skiff_store::{Payload, PendingReset, Reset, State};
 const MARKER: &str = "restore-incomplete";
 /// Where the EncryptionConfiguration of a snapshot goes if no flag names a file.
 const RULES: &str = "restored-encryption-config.yaml";
+/// These credentials are objects, and nothing outside the replaced state records their deletion.
+const REVOKED_OBJECTS: &str = "\nbootstrap tokens, service accounts and permissions are those of the snapshot: delete \
+                               again those that you have revoked since";
 /// What a server knows of its cluster, besides the state, the token and encryption keys.
 const IDENTITY: [&str; 5] = ["tls", "agent-token", "joined.json", "joined-ca.crt", "peers.json"];
 
@@ -166,6 +169,7 @@ pub async fn replace_state(
     sync(&server_dir)?;
 
     report(done);
+    note += REVOKED_OBJECTS;
     if drill::is_drill(&source.data_dir)? {
         note += "\nthis server is a restore drill: it writes no snapshots or backups to the destination, and uses no \
                  NFS, iSCSI or CSI volumes";

@@ -1,4 +1,4 @@
-//! The hashes of the server tokens that this server has stopped accepting.
+//! The hashes of the join tokens that this server has stopped accepting.
 //!
 //! The store lists retired tokens too, but a restored store may be older than a rotation, while `--token` still has the old value.
 
@@ -10,9 +10,21 @@ use skiff_security::join::hash;
 
 /// Beside the file `token`.
 const FILE: &str = "retired-tokens";
+/// Agent tokens are hashed with this prefix, so that retiring one does not affect a server token with the same secret.
+const AGENT_PREFIX: &str = "agent\n";
 
 pub(crate) fn contains(folder: &Path, secret: &str) -> Result<bool, FileError> {
     Ok(read(folder)?.contains(&hash(secret)))
+}
+
+pub(super) fn contains_agent(folder: &Path, secret: &str) -> Result<bool, FileError> {
+    contains(folder, &format!("{AGENT_PREFIX}{secret}"))
+}
+
+/// Adds the secrets of retired agent tokens. They never leave the list.
+pub(super) fn add_agents(folder: &Path, retired: &[String]) -> Result<(), FileError> {
+    let prefixed: Vec<_> = retired.iter().map(|secret| format!("{AGENT_PREFIX}{secret}")).collect();
+    add(folder, &prefixed, "")
 }
 
 /// Adds the secrets `retired`. A rotation may go back to an earlier token, so `current` leaves the list.

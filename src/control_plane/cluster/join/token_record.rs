@@ -16,7 +16,7 @@ use skiff_security::pki::Pki;
 use skiff_security::sealed;
 use skiff_store::{Action, Command, Expect, Payload, Store, Write};
 
-/// How many former tokens are remembered.
+/// A record remembers this many former tokens.
 const RETIRED_MAX: usize = 64;
 
 /// The content of a record.
@@ -24,30 +24,30 @@ const RETIRED_MAX: usize = 64;
 #[serde(default)]
 pub(super) struct Rotation {
     pub secret: String,
-    /// Secrets that are no longer accepted, the newest last.
+    /// These secrets are no longer accepted. The newest is the last.
     pub retired: Vec<String>,
-    /// The incarnation that has written the record; empty in a cluster that was never restored.
+    /// This incarnation has written the record. It is empty in a cluster that was never restored.
     incarnation: String,
-    /// The secrets that `incarnation` has taken over from its snapshot.
+    /// The incarnation has taken these secrets over from its snapshot.
     inherited: Vec<String>,
 }
 
 pub(super) struct TokenRecord {
     key: Key,
     store: Store,
-    /// The first one encrypts.
+    /// The first key encrypts, and all keys decrypt.
     sealing_keys: Vec<String>,
-    /// The last content that was read, and its revision.
+    /// Decrypting is slow, so the last content is kept with its revision.
     known: Mutex<(Revision, Rotation)>,
 }
 
 impl Rotation {
-    /// The secret of a server that has `own`.
+    /// Returns the secret that follows for a server that has `own`.
     pub fn current<'a>(&'a self, own: &'a str) -> &'a str {
         if self.retired.iter().any(|retired| retired == own) { &self.secret } else { own }
     }
 
-    /// The record after `new` replaces `own`.
+    /// Returns the record after `new` replaces `own`.
     pub fn next(&self, own: &str, new: &str) -> Self {
         let mut retired = self.retired.clone();
         retired.extend([self.secret.clone(), own.to_owned()]);
@@ -57,7 +57,7 @@ impl Rotation {
         Self { secret: new.to_owned(), retired: retired.split_off(surplus), ..self.clone() }
     }
 
-    /// The record as `incarnation` writes it, after [`Rotation::next`].
+    /// Returns the record as `incarnation` writes it, after [`Rotation::next`].
     pub fn written_by(self, incarnation: &str) -> Self {
         if self.incarnation == incarnation {
             return self;
@@ -65,7 +65,7 @@ impl Rotation {
         Self { incarnation: incarnation.to_owned(), inherited: self.retired.clone(), ..self }
     }
 
-    /// The secrets that `incarnation` has not chosen itself. The cluster that it was restored from may still use them.
+    /// Returns the secrets that `incarnation` has not chosen itself. The cluster of its snapshot may still use them.
     pub fn inherited_by(&self, incarnation: &str) -> Vec<String> {
         if self.incarnation == incarnation {
             return self.inherited.clone();
@@ -79,7 +79,7 @@ impl TokenRecord {
         Ok(Self { key, store, sealing_keys: pki.sealing_keys()?, known: Mutex::default() })
     }
 
-    /// The content in this server's state. It is empty without a record.
+    /// Reads the content in this server's state. It is empty without a record.
     pub async fn read(&self) -> Result<Rotation> {
         let stored = self.store.state().get(&self.key).cloned();
         self.open(stored).await
@@ -106,7 +106,7 @@ impl TokenRecord {
         Ok(rotation)
     }
 
-    /// The command that stores `rotation`.
+    /// Builds the command that stores `rotation`.
     pub async fn command(&self, rotation: &Rotation) -> Result<Command, Status> {
         let key = self.sealing_keys.first().cloned().ok_or_else(|| Status::internal("no key encrypts the token"))?;
         let text = serde_json::to_vec(rotation).map_err(Status::internal)?;
@@ -116,7 +116,7 @@ impl TokenRecord {
         Ok(Command::new(vec![Write { key: self.key.clone(), expect: Expect::Any, action: Action::Put(payload) }]))
     }
 
-    /// Works only on the leader.
+    /// Stores a record. This works only on the leader.
     pub async fn propose(&self, command: Command) -> Result<(), Status> {
         let written = self.store.propose(command).await;
         written.map(drop).map_err(|error| Status::new(Reason::ServiceUnavailable, error.to_string()))
@@ -135,17 +135,17 @@ pub(super) fn agent_key() -> Key {
     Key::new(&resource(), "", "agent")
 }
 
-/// The keys of all records.
+/// Returns the keys of all records.
 pub fn keys() -> Vec<Key> {
     vec![server_key(), agent_key()]
 }
 
-/// The encrypted content of a record.
+/// Returns the encrypted content of a record.
 pub fn sealed_text(record: &ObjectRef) -> String {
     record.tree().text("spec.sealed").to_owned()
 }
 
-/// The record with this [`sealed_text`].
+/// Builds the record with this [`sealed_text`].
 pub fn payload(key: &Key, sealed_text: &str) -> Result<Payload> {
     let tree = json!({"metadata": {"name": key.name(), "resourceVersion": ""}, "spec": {"sealed": sealed_text}});
     Payload::find(tree.to_string()).context("the JSON has no empty resourceVersion")

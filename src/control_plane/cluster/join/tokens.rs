@@ -40,6 +40,8 @@ pub struct JoinTokens {
     first_secret: String,
     /// Held from reading a rotation to adopting it, so that an older one cannot overtake it.
     adopting: tokio::sync::Mutex<()>,
+    /// This lock is held while a rotation is applied, so that the files never get an older token last.
+    applying: tokio::sync::Mutex<()>,
     rotations: tokio::sync::watch::Sender<()>,
 }
 
@@ -66,6 +68,7 @@ impl JoinTokens {
             etcd,
             record,
             adopting: tokio::sync::Mutex::default(),
+            applying: tokio::sync::Mutex::default(),
             rotations: tokio::sync::watch::Sender::new(()),
         }))
     }
@@ -95,13 +98,15 @@ impl JoinTokens {
     }
 
     async fn apply_rotation(&self) -> Result<()> {
+        let _applying = self.applying.lock().await;
+
         // The files come second, so that a full disk does not keep a retired token valid.
         let (rotation, _) = self.rotation().await?;
         self.catch_up().await?;
         if !rotation.secret.is_empty() {
             self.save(rotation)?;
         }
-        self.agent.save()
+        self.agent.save().await
     }
 
     fn save(&self, rotation: Rotation) -> Result<()> {
@@ -153,12 +158,12 @@ impl JoinTokens {
         Ok((current, former))
     }
 
-    /// The secrets that this cluster has from a snapshot. The cluster that saved it may still use them.
+    /// Returns the secrets that this cluster has from a snapshot. The cluster that saved it may still use them.
     pub(crate) async fn inherited_secrets(&self) -> Result<Vec<String>> {
         Ok(self.record.read().await?.inherited_by(&self.incarnation()))
     }
 
-    /// Empty for a cluster that was never restored.
+    /// Returns the ID of the last restore, which is empty for a cluster that was never restored.
     fn incarnation(&self) -> String {
         let state = self.store.state();
         let identity = Identity::find(|key| state.get(key));
