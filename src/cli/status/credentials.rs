@@ -30,7 +30,10 @@ fn of_rotation(server: &ClusterServer) -> Option<Problem> {
         }
     }
     if !rotation::is_unfinished(&server.pki) {
-        return None;
+        let names = agents::trusting_former(&server.api.state())?;
+        let message = format!("the kubelets of these agents still trust the old CAs: {names}");
+        let remedy = "Restart these agents after all servers, or run `kubectl delete node` for those that are gone.";
+        return Some(Problem::warning(ROTATION, message, remedy));
     }
 
     let remedy = match agents::lagging(&server.api.state(), &server.pki) {

@@ -91,7 +91,7 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     Ok(Reply::json(&servers.iter().map(|member| &member.name).collect::<Vec<_>>()))
 }
 
-/// An agent that has only the old CAs would be locked out.
+/// Fails while an agent has only the old CAs, because finishing would lock it out.
 async fn check_agents(server: &ClusterServer) -> Result<(), Status> {
     server.api.fresh("").await?;
     let Some(names) = agents::lagging(&server.api.state(), &server.pki) else { return Ok(()) };

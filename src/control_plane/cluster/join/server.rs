@@ -231,7 +231,7 @@ impl JoinServer {
         if grant == Grant::StorePassword || (claim.password == Password::Matches && stored.is_of_k3s()) {
             stored.replace(&self.client, &request.password).await?;
         }
-        agents::note(&self.client, &state, &self.pki, name).await;
+        agents::note(&self.client, &state, &self.pki, name, is_starting).await;
         tracing::info!(node = name, "node joined");
         Ok(answer)
     }

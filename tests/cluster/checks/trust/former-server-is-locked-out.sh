@@ -34,7 +34,9 @@ must owner certificate rotate-ca; save; restart 1; save
 is "the status during the rotation" '.*RotationUnfinished.*agents n2.*' "$(problems | xargs)"
 is "finishing before the agent has restarted" '.*agents.*: n2\..*' "$(owner certificate rotate-ca --finish 2>&1)"
 restart 2
-must owner certificate rotate-ca --finish; restart 1; restart 2; save
+must owner certificate rotate-ca --finish; restart 1
+is "the status before the agent's last restart" '.*RotationUnfinished.*old CAs: n2.*' "$(problems | xargs)"
+restart 2; save
 rotate; echo late >$(directory_of data)/note; backup data late
 must k create secret generic later --from-literal word=later; save
 is "the status afterwards" '' "$(problems | grep -E 'Rotation|AgentToken')"
