@@ -182,12 +182,12 @@ impl Repository {
         Ok(Scope::blocking(installed).await?.version)
     }
 
-    /// Where this machine keeps what it knows of the repository. It goes after 14 days without use.
+    /// Returns the folder in which this machine keeps what it knows of the repository. It is removed after 14 days without use.
     pub fn cache_folder(&self) -> PathBuf {
         scratch::cache_folder(&self.cache_dir, &self.id)
     }
 
-    /// The snapshots that restic can read, oldest first. Takes no lock.
+    /// Lists the snapshots that restic can read, oldest first. Takes no lock.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>, Error> {
         self.list(&[]).await
     }
@@ -219,7 +219,7 @@ impl Repository {
         }
     }
 
-    /// As [`Self::check_structure`], for some snapshots. It trusts the cache, so the files must be known to be sound.
+    /// Checks the structure of some snapshots only. It trusts the cache, so the files must be known to be sound.
     pub async fn check_snapshots(&self, ids: &[String]) -> Result<(), Error> {
         let view = View { backend: self.backend.clone(), snapshot_ids: ids.to_vec() };
         let viewed = Self { backend: Arc::new(view), ..self.clone() };

@@ -49,7 +49,7 @@ impl Record {
         File::open(self.path.parent().unwrap_or(&self.path))?.sync_all()
     }
 
-    /// For a process whose locks are gone.
+    /// Removes the record. Call it when the process's locks are gone.
     pub fn discard(&self) {
         // A record that stays costs a later process one request.
         let _ = fs::remove_file(&self.path);
@@ -67,7 +67,7 @@ pub async fn release_orphans(backend: &dyn Backend, folder: PathBuf, repository:
     Ok(())
 }
 
-/// The records without a process, each with its locks.
+/// Returns the records without a process, each with its locks.
 fn orphans(folder: &Path, repository: &RepositoryId) -> Vec<(PathBuf, Vec<String>)> {
     let repository = repository.to_string();
     let read = |path: PathBuf| {

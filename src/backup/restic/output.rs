@@ -19,7 +19,7 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 #[derive(Default)]
 pub struct Output {
     pub progress: Option<Progress>,
-    /// The answer of `stats`.
+    /// `restic stats` has answered with this size.
     pub total_size: Option<u64>,
     pub totals: Option<Totals>,
     /// The first error with a file that has not just vanished.
@@ -34,9 +34,9 @@ pub struct Output {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Totals {
-    /// Of a backup.
+    /// A backup has read files of this size.
     pub bytes: u64,
-    /// What a restore has written, or would write.
+    /// A restore has written this many bytes, or would write them.
     pub restored_bytes: u64,
 }
 

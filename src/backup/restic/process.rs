@@ -29,7 +29,7 @@ use crate::{Error, Repository, Shared};
 use skiff_base::beneath::Dir;
 use skiff_base::clock::SystemClock;
 use skiff_base::hex::hex;
-use skiff_base::room::{Chore, spare_memory_bytes};
+use skiff_base::room::{Chore, Shortage, spare_memory_bytes};
 use skiff_base::service::Scope;
 use skiff_security::random_bytes;
 use skiff_volume_api::backups::Progress;
@@ -39,6 +39,8 @@ const TICK: Duration = Duration::from_millis(500);
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// restic's exit code for a snapshot that lacks files.
 const INCOMPLETE: i32 = 3;
+/// With less free space than this, restic may have failed to cache a pack.
+const CACHE_ROOM_BYTES_MIN: u64 = 32 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -86,6 +88,7 @@ struct Exit {
     status: ExitStatus,
     /// The limit for which the kernel has killed it.
     exceeded_bytes: Option<u64>,
+    is_cache_full: bool,
 }
 
 struct Stream {
@@ -235,8 +238,8 @@ fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Op
     let only_lacks_vanished = operation == Operation::Backup && code == Some(INCOMPLETE) && output.has_vanished_files;
     // The summary follows the last file.
     let only_lacks_labels = code == Some(1) && output.has_refused_labels && output.totals.is_some();
-    // restic leaves a snapshot that it cannot load out of a list, and succeeds.
-    let is_short_list = operation == Operation::List && backend_cause.is_some();
+    // restic leaves a snapshot that it cannot load out of a list, and such a pack out of a new index, and succeeds.
+    let is_short_list = matches!(operation, Operation::List | Operation::Check) && backend_cause.is_some();
     if (code == Some(0) || only_lacks_vanished || only_lacks_labels) && output.file_error.is_none() && !is_short_list {
         return Ok(());
     }
@@ -256,7 +259,11 @@ fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Op
         _ if code == Some(jail::FAILED.into()) => Error::Jail(output.text()),
         _ if exit.status.signal() == Some(Signal::KILL.as_raw()) => Error::Killed,
         _ if output.text().is_empty() => Error::Failed(exit.status.to_string()),
-        _ => output.error(),
+        _ => match output.error() {
+            // restic reports a tree that it cannot cache as an error of the repository.
+            Error::Damaged(_) if exit.is_cache_full => Error::NoRoom(Shortage::Disk),
+            error => error,
+        },
     })
 }
 
@@ -302,13 +309,21 @@ impl Launch {
             return Err(Error::NoRoom(shortage));
         }
         let exceeded_bytes = cgroup.has_killed_for_memory().then_some(sizing.memory_bytes);
+        let is_cache_full = is_full(&scratch.cache);
         // 1 is restic's code for an error without a code of its own; a restore is stopped at its first error.
         // The cache costs only a download.
         if status.code() == Some(1) || (invocation.operation == Operation::Restore && !status.success()) {
             scratch.discard_cache();
         }
-        Ok(Exit { status, exceeded_bytes })
+        Ok(Exit { status, exceeded_bytes, is_cache_full })
     }
+}
+
+fn is_full(cache: &Path) -> bool {
+    rustix::fs::statvfs(cache).is_ok_and(|disk| {
+        // Btrfs counts no inodes.
+        disk.f_bavail.saturating_mul(disk.f_frsize) < CACHE_ROOM_BYTES_MIN || (disk.f_files > 0 && disk.f_favail == 0)
+    })
 }
 
 fn spawn_and_wait(mut command: Command, state: &Mutex<State>, chore: &Chore) -> io::Result<ExitStatus> {
@@ -388,7 +403,7 @@ mod tests {
     use super::*;
 
     fn exit(code: i32) -> Exit {
-        Exit { status: ExitStatus::from_raw(code << 8), exceeded_bytes: None }
+        Exit { status: ExitStatus::from_raw(code << 8), exceeded_bytes: None, is_cache_full: false }
     }
 
     fn printed(line: &str) -> Output {
@@ -425,11 +440,22 @@ mod tests {
     }
 
     #[test]
+    fn an_outage_or_a_full_cache_is_not_taken_for_lost_data() {
+        let reindexed = verdict(Operation::Check, &exit(0), &printed("done"), Some("unreachable".into()));
+        assert!(matches!(reindexed, Err(Error::Backend(_))));
+
+        let complaint = printed("Fatal: repository contains errors");
+        let checked = |is_cache_full| verdict(Operation::Manage, &Exit { is_cache_full, ..exit(1) }, &complaint, None);
+        assert!(matches!(checked(false), Err(Error::Damaged(_))));
+        assert!(matches!(checked(true), Err(Error::NoRoom(Shortage::Disk))));
+    }
+
+    #[test]
     fn the_real_cause_is_named() {
         let full = verdict(Operation::Backup, &exit(1), &printed("Fatal: 507"), Some("the disk is full".into()));
         assert!(full.unwrap_err().to_string().ends_with("the disk is full"));
 
-        let killed = Exit { status: ExitStatus::from_raw(9), exceeded_bytes: Some(64 << 20) };
+        let killed = Exit { status: ExitStatus::from_raw(9), exceeded_bytes: Some(64 << 20), is_cache_full: false };
         let message = verdict(Operation::Backup, &killed, &printed(""), None).unwrap_err().to_string();
         assert!(message.ends_with("64 MiB: raise --volume-backup-memory-limit"));
     }

@@ -19,7 +19,7 @@ pub struct Program {
     pub version: Version,
 }
 
-/// Changes when the program is upgraded.
+/// The identity changes when the program is upgraded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FileIdentity {
     device: u64,
@@ -28,7 +28,7 @@ struct FileIdentity {
     changed_nanos: i64,
 }
 
-/// The program: `SKIFF_RESTIC`, or else the first in `PATH` and the usual folders.
+/// Finds the program at `SKIFF_RESTIC`, or else in `PATH` and the usual folders.
 pub fn find() -> Option<PathBuf> {
     let is_program =
         |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);

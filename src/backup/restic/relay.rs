@@ -44,7 +44,7 @@ const UPLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 const BUFFERED_BYTES_MAX: u64 = 48 << 20;
 /// Of the requests that skiff makes itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(60);
-/// For the removal of locks that a process has left.
+/// The removal of the locks that a process has left may take this long.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTIONS_MAX: usize = 64;
 const FAILURES_MAX: usize = 64;

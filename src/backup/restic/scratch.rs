@@ -78,7 +78,7 @@ impl Drop for Scratch {
     }
 }
 
-/// What this machine keeps about a repository. All of it can be lost.
+/// Returns the folder with what this machine keeps about a repository. All of it can be lost.
 pub fn cache_folder(cache_dir: &Path, id: &RepositoryId) -> PathBuf {
     cache_dir.join(CACHES).join(format!("{}_{}", id.cluster(), id.claim_uid()))
 }

@@ -18,7 +18,7 @@ const PACK_MIB: &str = "8";
 pub struct Sizing {
     pub limits: Limits,
     pub memory_bytes: u64,
-    /// What restic tries to make do with.
+    /// restic tries to stay below this amount of memory.
     target_bytes: u64,
     threads: u64,
 }

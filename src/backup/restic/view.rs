@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full};
 
 use crate::{Backend, Body};
 
-/// Never for a prune, which would erase the data of the other snapshots.
+/// Never use a view for a prune, which would erase the data of the other snapshots.
 pub struct View {
     pub backend: Arc<dyn Backend>,
     pub snapshot_ids: Vec<String>,

@@ -32,7 +32,7 @@ struct State {
 struct Lease {
     repository: RepositoryId,
     until: Duration,
-    /// What its failure would say about the repository.
+    /// A failure of the job would cast this doubt on the repository.
     doubt: Doubt,
     rights: Rights,
 }
@@ -111,7 +111,8 @@ impl Activity {
         self.state().own_jobs.iter().any(|own| own == job)
     }
 
-    /// For work that only reads. Jobs may still be running, and restores may start. `None` if the repository is maintained.
+    /// Reserves the repository for work that only reads. Jobs may still be running, and restores may start. Returns `None`
+    /// if the repository is being maintained.
     pub fn reserve(&self, repository: &RepositoryId) -> Option<Exclusive<'_>> {
         let mut state = self.state();
         if state.maintained.contains_key(repository) {
@@ -121,7 +122,7 @@ impl Activity {
         Some(Exclusive { activity: self, repository: repository.clone() })
     }
 
-    /// `None` while a job may use the repository, or it is maintained.
+    /// Keeps all jobs out. Returns `None` while a job may use the repository, or it is being maintained.
     pub fn exclude_jobs(&self, repository: &RepositoryId, now: Duration) -> Option<Exclusive<'_>> {
         self.reserve(repository).filter(|exclusive| exclusive.exclude_jobs(now))
     }
@@ -132,7 +133,7 @@ impl Activity {
 }
 
 impl Exclusive<'_> {
-    /// Keeps out restores too. `false` while a job may use the repository.
+    /// Keeps out restores too. Returns `false` while a job may use the repository.
     pub fn exclude_jobs(&self, now: Duration) -> bool {
         let mut state = self.activity.state();
         let is_used = state.leases.values().any(|lease| lease.repository == self.repository && lease.until > now);

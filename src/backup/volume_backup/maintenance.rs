@@ -3,46 +3,37 @@
 //!
 //! Nothing here outlasts a leader but what it writes to objects. What a new one has missed, the next backup makes up.
 
+mod health;
+mod objects;
+
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use crate::activity::Exclusive;
-use crate::catalog::{Correction, Entry, Listing};
-use crate::record::{self, RECOVERED, Record, SCHEDULED};
+use crate::catalog::Listing;
+use crate::record::{self, Record};
 use crate::repair::{self, Health, Stage};
 use crate::repository::RepositoryError;
-use crate::schedule::{self, CHECK_PARTS};
-use crate::situation::{Situation, claim_of};
-use crate::upkeep::{Leftovers, STALE_AFTER};
+use crate::situation::Situation;
+use crate::upkeep::{Leftovers, Pruning, STALE_AFTER};
 use crate::{Backups, Context, metrics, retention};
 use skiff_base::backoff::Backoff;
 use skiff_base::work_queue::WorkQueue;
-use skiff_client::identity::Identity;
-use skiff_client::{Change, ObjectEvent};
+use skiff_client::Change;
 use skiff_object::kind::NAMESPACE;
-use skiff_object::view::Reference;
-use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp};
+use skiff_object::{Key, Reason, Status, Timestamp};
 use skiff_restic::Error as ResticError;
-use skiff_volume_api::backups::{BackupPhase, BackupStatus, RepositoryId, VOLUME_BACKUP};
-use skiff_volume_api::coverage::Exclusion;
-use skiff_volume_api::newest::FOREIGN;
+use skiff_volume_api::backups::{RepositoryId, VOLUME_BACKUP};
 
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(6 * 3600);
 const PRUNE_PERIOD: Duration = Duration::from_secs(24 * 3600);
-/// After `spec.forget`, whose data somebody wants to be gone, and after a backup that has left useless packs.
+/// Prunes are this far apart if somebody has set `spec.forget`, or a backup has left useless packs.
 const REQUESTED_PRUNE_PERIOD: Duration = Duration::from_secs(600);
-const KEYS_PERIOD: Duration = Duration::from_secs(600);
 const LOCKED_PAUSE_MAX: Duration = Duration::from_secs(300);
-/// Between the backups that are to replace damaged ones.
-const RENEWAL: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(3600));
 const BUSY_PAUSE: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
 
 const SHARED: &str = "another copy of this cluster has made backups to this repository within a week, so retention is \
                       stopped. If that copy still runs, give it another destination";
-const GONE: &str = "its snapshot is not in the repository";
-const BROKEN: &str = "damage in the repository has destroyed a part of it, and a later backup is whole. Its snapshot stays \
-                      in the repository's folder damaged for 14 days";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Work {
@@ -59,6 +50,11 @@ enum MaintenanceError {
     Api(#[from] Status),
     #[error("the destination has none of its backups: it was emptied, or --volume-backups names another one")]
     Empty,
+    #[error(
+        "nothing is pruned, so that the rest of the damaged backup {backup} stays: run `skiff volume forget` for it, or \
+         delete the repository's file {file}"
+    )]
+    Kept { backup: String, file: String },
 }
 
 struct Maintenance<'a> {
@@ -76,17 +72,18 @@ struct Memory {
     wants_retention: bool,
     /// A backup was cancelled, and may have left packs.
     has_cancellation: bool,
-    /// The UID of the last failed backup whose packs were seen to.
+    /// The UID of the last failed backup whose packs have been looked for.
     failure: Option<String>,
     pruned: Option<Duration>,
     prune_due: Option<Duration>,
-    /// When what an unfinished backup has stored is given up.
+    /// The packs of an unfinished backup are pruned at this time.
     leftovers_due: Option<Duration>,
-    /// Since when locks of others have kept the maintenance out.
+    /// The locks of others have kept the maintenance out since this time.
     locked: Option<Duration>,
     keys_checked: Option<Duration>,
-    /// How many backups were requested for the present damage, and when the next one may be.
+    /// The number of backups that were requested to repair the present damage.
     renewals: u32,
+    /// No further backup is requested before this time.
     renewal_due: Duration,
 }
 
@@ -260,11 +257,12 @@ impl Maintenance<'_> {
             let mut pruned = Ok(());
             if may_erase {
                 self.apply_retention(id, &situation, memory).await?;
-                pruned = self.prune(id, memory).await;
+                pruned = self.prune(id, &situation, memory).await;
             }
             // Damage fails every prune, and only the check can tell.
             if is_check_due {
-                self.check(id, &situation, &exclusive, memory).await?;
+                let checked = self.check(id, &situation, &exclusive, memory).await;
+                self.record_check(id, &situation, checked).await?;
                 return pruned.map(|()| Some(BUSY_PAUSE));
             }
             pruned?;
@@ -278,27 +276,6 @@ impl Maintenance<'_> {
             requested.iter().any(|record| situation.needed.contains(record.name())).then_some(BUSY_PAUSE * 6),
         ];
         Ok(pauses.into_iter().flatten().min())
-    }
-
-    /// Fails only for damage. A destination that can only be read still has backups to show.
-    async fn mend_keys(&self, id: &RepositoryId, memory: &mut Memory) -> Result<(), RepositoryError> {
-        let now = self.ctx.cache.elapsed();
-        if memory.keys_checked.is_some_and(|time| now < time + KEYS_PERIOD) {
-            return Ok(());
-        }
-        let Some(_reserved) = self.backups.activity.reserve(id) else { return Ok(()) };
-        memory.keys_checked = Some(now);
-
-        let mended = async {
-            for upkeep in self.backups.upkeeps(id).await? {
-                upkeep.mend_keys().await?;
-            }
-            Ok::<(), RepositoryError>(())
-        };
-        mended.await.or_else(|error| {
-            tracing::debug!(repository = %id, %error, "cannot verify the keys of a repository");
-            if error.is_damage() { Err(error) } else { Ok(()) }
-        })
     }
 
     /// Plans the prune of what a failed or cancelled backup has stored. If that fails, the next turn tries again.
@@ -323,131 +300,6 @@ impl Maintenance<'_> {
                 memory.failure = failure;
             }
             Err(error) => tracing::debug!(repository = %id, %error, "cannot tell what a failed backup has left"),
-        }
-    }
-
-    /// Has a claim with a schedule backed up ahead of its time, which mends its repository. Returns when to look again.
-    async fn request_renewal(&self, id: &RepositoryId, situation: &Situation, memory: &mut Memory) -> Turn {
-        let Some((claim, volume)) = situation.claim.as_ref().zip(situation.volume.as_ref()) else { return Ok(None) };
-        let is_scheduled =
-            self.backups.policy(claim).schedule.is_some() && Exclusion::of(claim, Some(volume)).is_none();
-        if !is_scheduled || !matches!(self.backups.repairs.stage(id), Stage::Untouched | Stage::Mended) {
-            return Ok(None);
-        }
-
-        let now = self.ctx.cache.elapsed();
-        let records = Record::all_in(&self.ctx.cache.snapshot(), id.namespace());
-        let is_under_way = records.iter().any(|record| record.spec.claim_name == claim.name() && record.needs_job());
-        if !is_under_way && memory.renewal_due <= now {
-            memory.renewals = memory.renewals.saturating_add(1);
-            memory.renewal_due = now + RENEWAL.delay(memory.renewals);
-
-            let name = schedule::backup_name(claim.name(), situation.now);
-            let mut object = record::new_object(id.namespace(), &name, claim.name());
-            object["metadata"]["labels"][SCHEDULED] = "true".into();
-            record::create(self.ctx, object).await?;
-        }
-        Ok(Some(memory.renewal_due.saturating_sub(now).max(RENEWAL.delay(1))))
-    }
-
-    /// Makes the objects show the repository's backups. `false` if there is nothing to maintain.
-    async fn update_objects(&self, id: &RepositoryId, memory: &mut Memory) -> Result<bool, MaintenanceError> {
-        // Before the listing, or a backup that completes meanwhile would seem to be gone.
-        let records = Record::all_in(&self.ctx.cache.snapshot(), id.namespace());
-        let ids = self.backups.snapshot_ids(id).await?;
-
-        let is_here = |record: &&Record| record.is_completed() && record.status.repository.as_ref() == Some(id);
-        let shown: BTreeSet<String> = records.iter().filter(is_here).map(|it| it.status.snapshot_id.clone()).collect();
-        if ids.is_empty() {
-            // A prune would erase the data from which `restic recover` can bring them back.
-            if records.iter().filter(is_here).any(|record| !record.spec.forget) {
-                return Err(MaintenanceError::Empty);
-            }
-            // restic fails unless the repository is there, and so really has no snapshots.
-            if !shown.is_empty() || memory.next_prune().is_some() {
-                memory.listing = self.backups.list(id).await?;
-                return Ok(true);
-            }
-            return Ok(false);
-        }
-
-        memory.note_snapshots(&ids, &records);
-        if ids != memory.listing.ids {
-            let is_attributed = !records.iter().filter(is_here).any(Record::lacks_provenance);
-            if ids == shown && is_attributed && !memory.wants_retention {
-                memory.listing = Listing::default();
-                return Ok(true);
-            }
-            memory.listing = self.backups.list(id).await?;
-        }
-
-        let identity = Identity::of(&self.ctx.cache.snapshot());
-        let is_foreign = |entry: &Entry| identity.as_ref().is_none_or(|it| memory.listing.is_foreign(entry, it));
-        for correction in memory.listing.corrections(id, &records) {
-            match correction {
-                Correction::Create { name, entry } => {
-                    let is_foreign = is_foreign(entry) || self.has_appeared(entry, memory);
-                    let created = self.recover(id, &name, entry, is_foreign).await?;
-                    self.complete(id, &created, entry).await?;
-                }
-                Correction::Complete { record, entry } | Correction::Attribute { record, entry } => {
-                    // The label comes first, so that no restore finds the object complete without it.
-                    let object = if is_foreign(entry) {
-                        record::mark_foreign(self.ctx, &record.object).await?
-                    } else {
-                        record.object.clone()
-                    };
-                    self.complete(id, &object, entry).await?;
-                }
-                Correction::MarkGone(record) => self.mark_lost(record, GONE).await?,
-            }
-        }
-        Ok(true)
-    }
-
-    async fn mark_lost(&self, record: &Record, why: &str) -> Result<(), Status> {
-        let status = BackupStatus { phase: BackupPhase::Failed, message: why.into(), ..record.status.clone() };
-        record::write_status(self.ctx, &record.object, &status).await?;
-        let regarding = Reference::to(&VOLUME_BACKUP, &record.object);
-        self.ctx.recorder.record(ObjectEvent::warning(regarding, "BackupLost", why));
-        Ok(())
-    }
-
-    /// Whether somebody else has added the backup while this leader ran. A server on a cloned disk has the incarnation
-    /// of its original, so the tags cannot tell the two apart.
-    fn has_appeared(&self, entry: &Entry, memory: &Memory) -> bool {
-        let is_known = memory.known.as_ref().is_some_and(|ids| ids.contains(&entry.id));
-        !is_known && entry.time > self.start_time && !self.backups.activity.is_own(&entry.job)
-    }
-
-    async fn complete(&self, id: &RepositoryId, object: &ObjectRef, entry: &Entry) -> Result<(), Status> {
-        record::write_status_and_provenance(self.ctx, object, &entry.status(id), Some(&entry.provenance)).await
-    }
-
-    /// Creates the object of a backup, without a status.
-    async fn recover(
-        &self,
-        id: &RepositoryId,
-        name: &str,
-        entry: &Entry,
-        is_foreign: bool,
-    ) -> Result<ObjectRef, Status> {
-        let claim = claim_of(&self.ctx.cache.snapshot(), id);
-        let claim_name = claim.as_ref().map_or(id.claim(), |claim| claim.name());
-
-        let mut object = record::new_object(id.namespace(), name, claim_name);
-        object["metadata"]["annotations"][RECOVERED] = entry.id.as_str().into();
-        if entry.is_scheduled {
-            object["metadata"]["labels"][SCHEDULED] = "true".into();
-        }
-        if is_foreign {
-            object["metadata"]["labels"][FOREIGN] = "true".into();
-        }
-
-        match record::create(self.ctx, object).await {
-            // It was made during the listing. The next turn sees it.
-            Err(status) if status.is(Reason::AlreadyExists) => Err(Status::new(Reason::Conflict, status.message)),
-            created => created,
         }
     }
 
@@ -523,89 +375,36 @@ impl Maintenance<'_> {
         Ok(())
     }
 
-    async fn prune(&self, id: &RepositoryId, memory: &mut Memory) -> Result<(), MaintenanceError> {
-        let now = self.ctx.cache.elapsed();
-        if memory.next_prune().is_none_or(|due| due > now) {
+    async fn prune(
+        &self,
+        id: &RepositoryId,
+        situation: &Situation,
+        memory: &mut Memory,
+    ) -> Result<(), MaintenanceError> {
+        if memory.next_prune().is_none_or(|due| due > self.ctx.cache.elapsed()) {
             return Ok(());
         }
+
+        let wanted = situation.records.iter().filter(|record| outlasts_damage(record));
+        let wanted: Vec<&str> = wanted.map(|record| record.status.snapshot_id.as_str()).collect();
+        let mut is_postponed = false;
         for upkeep in self.backups.upkeeps(id).await? {
-            upkeep.remove_stale_locks(now).await?;
-            upkeep.prune(self.ctx.cache.now()).await?;
+            // The prune before may have taken hours, and a lock that is noted with an old time would seem stale.
+            upkeep.remove_stale_locks(self.ctx.cache.elapsed()).await?;
+            match upkeep.prune(&wanted, self.ctx.cache.now()).await? {
+                Pruning::Allowed => (),
+                Pruning::Postponed => is_postponed = true,
+                Pruning::Blocked(snapshot) => {
+                    let record = situation.records.iter().find(|record| record.status.snapshot_id == snapshot.id);
+                    let backup = record.map_or(snapshot.id.as_str(), Record::name).to_owned();
+                    return Err(MaintenanceError::Kept { backup, file: snapshot.path() });
+                }
+            }
         }
 
         memory.pruned = Some(self.ctx.cache.elapsed());
-        memory.prune_due = None;
+        memory.prune_due = is_postponed.then(|| self.ctx.cache.elapsed() + PRUNE_PERIOD);
         memory.leftovers_due = None;
-        Ok(())
-    }
-
-    /// Only while there is a volume to record it.
-    fn next_check(&self, situation: &Situation) -> Option<Timestamp> {
-        let schedule = self.backups.config.check_schedule.as_ref().filter(|_| situation.volume.is_some())?;
-        let first = situation.records.iter().filter(|record| record.is_completed()).map(Record::end_time).min()?;
-        schedule::next_check(schedule, situation.state.last_check_time.unwrap_or(first), situation.now)
-    }
-
-    /// The scheduled check, or the one that concludes a repair.
-    async fn check(
-        &self,
-        id: &RepositoryId,
-        situation: &Situation,
-        exclusive: &Exclusive<'_>,
-        memory: &mut Memory,
-    ) -> Result<(), MaintenanceError> {
-        let repairs = &self.backups.repairs;
-        match self.find_damage(id, situation, exclusive, memory).await {
-            Ok(()) => {
-                repair::report(self.ctx, situation, Health::Sound).await?;
-                repairs.set_stage(id, Stage::Untouched);
-            }
-            Err(MaintenanceError::Repository(error)) if error.is_damage() => {
-                metrics::FAILURES.with(&["check"]).add(1);
-                repair::report(self.ctx, situation, Health::Damaged(&error)).await?;
-                match repairs.stage(id) {
-                    Stage::Renewed(_) => repairs.set_stage(id, Stage::Failed),
-                    Stage::Failed => repairs.set_stage(id, Stage::Untouched),
-                    Stage::Untouched | Stage::Mended => (),
-                }
-            }
-            Err(error) => return Err(error),
-        }
-
-        let Some(volume) = &situation.volume else { return Ok(()) };
-        let now = self.ctx.cache.now();
-        Ok(record::update_state(self.ctx, volume, |state| state.last_check_time = Some(now)).await?)
-    }
-
-    async fn find_damage(
-        &self,
-        id: &RepositoryId,
-        situation: &Situation,
-        exclusive: &Exclusive<'_>,
-        memory: &mut Memory,
-    ) -> Result<(), MaintenanceError> {
-        let upkeeps = self.backups.upkeeps(id).await?;
-        for upkeep in &upkeeps {
-            upkeep.mend_keys().await?;
-            upkeep.remove_stale_locks(self.ctx.cache.elapsed()).await?;
-        }
-
-        if let Stage::Renewed(new_id) = self.backups.repairs.stage(id) {
-            let broken = repair::sort_out(self.backups, id, &new_id).await?;
-            memory.listing.remove(&broken);
-            for record in situation.records.iter().filter(|record| broken.contains(&record.status.snapshot_id)) {
-                self.mark_lost(record, BROKEN).await?;
-            }
-        }
-        exclusive.admit_restores();
-
-        // A sound part says nothing about the one that was damaged.
-        let schedule = self.backups.config.check_schedule.as_ref().filter(|_| !situation.is_damaged());
-        let part = schedule.map_or(1, |schedule| schedule::check_part(schedule, situation.now));
-        let parts = if schedule.is_some() { CHECK_PARTS } else { 1 };
-        for upkeep in &upkeeps {
-            upkeep.check(part, parts).await?;
-        }
         Ok(())
     }
 }
@@ -639,6 +438,12 @@ impl Memory {
         let due = self.pruned.map_or(now, |pruned| pruned + period);
         self.prune_due = Some(self.prune_due.map_or(due, |owed| owed.min(due)));
     }
+}
+
+/// Whether only a person may erase what damage has left of the backup. Retention would never erase it either.
+fn outlasts_damage(record: &Record) -> bool {
+    let is_retained = !record.is_scheduled() || record.is_foreign();
+    is_retained && !record.spec.forget
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::activity::Exclusive;
-use crate::record::{self, MESSAGE_BYTES_MAX};
+use crate::catalog::Listing;
+use crate::record::{self, MESSAGE_BYTES_MAX, Record};
 use crate::repository::RepositoryError;
 use crate::situation::{DAMAGED, Situation};
 use crate::upkeep::{Doubt, Examination, Leftovers, Upkeep};
@@ -25,18 +26,18 @@ use skiff_volume_api::relocation::Place;
 
 /// While backups keep failing, for whatever reason, the repository is examined this often.
 const DOUBT_PERIOD: Duration = Duration::from_secs(24 * 3600);
-/// How long after a failed backup the next one waits for the prune of what that has left.
+/// After a failed backup, the next one waits this long for the prune of its packs.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(60);
 const RESTORE_POLL: Duration = Duration::from_secs(2);
 
 const EXAMINING: &str = "waiting for the examination or repair of the repository";
 pub const MAINTAINED: &str = "waiting for the maintenance of the repository";
 
-/// What this leader has done about the damage of each claim's repository.
+/// Remembers what this leader has done about the damage of each claim's repository.
 #[derive(Default)]
 pub struct Repairs {
     stages: Mutex<HashMap<RepositoryId, Stage>>,
-    /// When an examination has last found no reason for a failed job, unless a backup has completed since.
+    /// The time of the last examination that a failed job has caused. A completed backup removes the entry.
     dispelled: Mutex<HashMap<RepositoryId, Duration>>,
     /// One repository at a time is examined or mended.
     turn: tokio::sync::Mutex<()>,
@@ -51,7 +52,8 @@ pub enum Stage {
     Mended,
     /// This snapshot should be whole. The maintenance sorts out those that are not, and checks all data.
     Renewed(String),
-    /// That check has failed. The next scheduled one begins anew, since each attempt reads the whole repository.
+    /// That check has failed. Each attempt reads the whole repository, so only the next scheduled check or a manual backup
+    /// begins another one.
     Failed,
 }
 
@@ -67,8 +69,15 @@ pub struct Preparation<'a> {
     pub backups: &'a Backups,
     pub id: &'a RepositoryId,
     pub place: &'a Place,
-    /// What its object says.
-    pub message: &'a str,
+    pub record: &'a Record,
+}
+
+/// The IDs of the snapshots that are not whole after a repair.
+#[derive(Default)]
+pub struct Broken {
+    pub set_aside: Vec<String>,
+    /// These stay in the repository, because their maker may still have the data, or may want the rest.
+    pub of_others: Vec<String>,
 }
 
 impl Repairs {
@@ -98,6 +107,10 @@ impl Preparation<'_> {
         if self.backups.is_read_only() {
             return Readiness::Ready;
         }
+        // Each attempt lists the whole repository, and the examination of another one can take hours.
+        if self.is_announced() && self.backups.repairs.turn.try_lock().is_err() {
+            return Readiness::Wait(EXAMINING);
+        }
         let Some(exclusive) = self.backups.activity.reserve(self.id) else { return Readiness::Wait(MAINTAINED) };
         self.prepare(&exclusive).await.unwrap_or_else(|error| Readiness::Refused(error.to_string()))
     }
@@ -111,7 +124,11 @@ impl Preparation<'_> {
         }
 
         let is_damaged = Situation::of(&ctx.cache.snapshot(), id).is_damaged();
-        let awaits_repair = is_damaged && backups.repairs.stage(id) == Stage::Untouched;
+        let awaits_repair = match backups.repairs.stage(id) {
+            Stage::Untouched => is_damaged,
+            Stage::Failed => is_damaged && !self.record.is_scheduled(),
+            Stage::Mended | Stage::Renewed(_) => false,
+        };
         let doubt = backups.activity.failure(id).map(|failure| failure.doubt).filter(|_| !is_damaged);
         let doubt = doubt.filter(|doubt| *doubt == Doubt::Data || !backups.repairs.is_dispelled(id, now));
 
@@ -119,10 +136,13 @@ impl Preparation<'_> {
         let mut examinations = Vec::new();
         for upkeep in &upkeeps {
             match upkeep.mend_keys().await {
-                Err(error) if error.is_damage() => damage = Some(error),
+                Err(error) if error.is_damage() => {
+                    upkeep.remove_locks_without_restic(ctx.cache.elapsed()).await?;
+                    damage = Some(error);
+                }
                 mended => {
                     mended?;
-                    upkeep.remove_stale_locks(now).await?;
+                    upkeep.remove_stale_locks(ctx.cache.elapsed()).await?;
                     examinations.extend(upkeep.examination(doubt).await?.map(|examination| (upkeep, examination)));
                 }
             }
@@ -131,8 +151,7 @@ impl Preparation<'_> {
             return Ok(Readiness::Ready);
         }
 
-        // The object first says why it does not start.
-        let Some(_turn) = backups.repairs.turn.try_lock().ok().filter(|_| self.message == EXAMINING) else {
+        let Some(_turn) = backups.repairs.turn.try_lock().ok().filter(|_| self.is_announced()) else {
             return Ok(Readiness::Wait(EXAMINING));
         };
         if damage.is_none() && !awaits_repair {
@@ -154,6 +173,11 @@ impl Preparation<'_> {
             }
         }
         self.mend(&upkeeps, exclusive).await
+    }
+
+    /// Whether the object says why its backup does not start, which it has to before any long work.
+    fn is_announced(&self) -> bool {
+        self.record.status.message == EXAMINING
     }
 
     async fn awaits_room(&self, upkeeps: &[Upkeep<'_>], now: Duration) -> Result<bool, RepositoryError> {
@@ -190,12 +214,14 @@ impl Preparation<'_> {
     }
 }
 
-/// Returns the damage that was found.
+/// Runs the examinations, and returns the first damage that they find.
 async fn examine(examinations: &[(&Upkeep<'_>, Examination)]) -> Result<Option<RepositoryError>, RepositoryError> {
     for (upkeep, examination) in examinations {
         match upkeep.examine(examination).await {
             Ok(()) => (),
             Err(error) if error.is_damage() => return Ok(Some(error)),
+            // restic needs the lock only to confirm damage that it has seen.
+            Err(error @ RepositoryError::Restic(ResticError::Locked)) => return Err(error),
             Err(error) if examination.is_required() => return Err(error),
             // Nothing speaks against the repository, and a node may have the memory that the leader lacks.
             Err(error) => tracing::warn!(repository = %upkeep.repository.id, %error, "cannot examine a repository"),
@@ -204,7 +230,7 @@ async fn examine(examinations: &[(&Upkeep<'_>, Examination)]) -> Result<Option<R
     Ok(None)
 }
 
-/// Call it before the object says that the backup has completed, so that no later loss goes unnoticed.
+/// Notes the files of a new backup. Call it before the object says `Completed`, so that no later loss goes unnoticed.
 pub async fn note_backup(backups: &Backups, id: &RepositoryId, snapshot_id: &str) {
     if backups.repairs.stage(id) == Stage::Mended {
         backups.repairs.set_stage(id, Stage::Renewed(snapshot_id.to_owned()));
@@ -222,8 +248,13 @@ pub async fn note_backup(backups: &Backups, id: &RepositoryId, snapshot_id: &str
     }
 }
 
-/// Takes the snapshots out that are not whole, provided that the new one is. Returns their IDs.
-pub async fn sort_out(backups: &Backups, id: &RepositoryId, new_id: &str) -> Result<Vec<String>, RepositoryError> {
+/// Takes this cluster's snapshots out that are not whole. Fails unless the snapshot `new_id` is whole.
+pub async fn sort_out(
+    backups: &Backups,
+    id: &RepositoryId,
+    situation: &Situation,
+    new_id: &str,
+) -> Result<Broken, RepositoryError> {
     let upkeeps = backups.upkeeps(id).await?;
     let mut broken = Vec::new();
     for upkeep in &upkeeps {
@@ -233,23 +264,43 @@ pub async fn sort_out(backups: &Backups, id: &RepositoryId, new_id: &str) -> Res
         return Err(ResticError::Damaged("the backup that has followed its repair is not whole".into()).into());
     }
 
-    for (upkeep, file) in &broken {
-        upkeep.set_aside(file).await?;
+    let mut sorted = Broken::default();
+    if broken.is_empty() {
+        return Ok(sorted);
     }
-    Ok(broken.into_iter().map(|(_, file)| file.name).collect())
+
+    let listing = backups.list(id).await?;
+    for (upkeep, file) in broken {
+        if is_of_another(&file.name, &listing, situation) {
+            sorted.of_others.push(file.name);
+        } else {
+            upkeep.set_aside(&file).await?;
+            sorted.set_aside.push(file.name);
+        }
+    }
+    Ok(sorted)
 }
 
-/// What is known of a repository.
+/// Whether somebody has made the snapshot by hand, or another cluster that still makes backups has made it.
+fn is_of_another(snapshot_id: &str, listing: &Listing, situation: &Situation) -> bool {
+    let is_backup = listing.entries.iter().any(|entry| entry.id == snapshot_id);
+    let is_draft = listing.drafts.iter().any(|draft| draft == snapshot_id);
+    let is_readable = !listing.unreadable().any(|unreadable| unreadable == snapshot_id);
+    let is_foreign = situation.records.iter().any(|it| it.is_foreign() && it.status.snapshot_id == snapshot_id);
+    (is_readable && !is_backup && !is_draft) || (is_foreign && situation.is_shared)
+}
+
+/// The state of a repository, as its claim learns it.
 #[derive(Clone, Copy)]
 pub enum Health<'a> {
-    /// An error other than damage, or none. It does not replace a report of damage.
+    /// The text is an error other than damage, or is empty. It does not replace a report of damage.
     Other(&'a str),
     Damaged(&'a RepositoryError),
     /// A check has found no damage. If some was reported, it has read all data.
     Sound,
 }
 
-/// Tells the claim, and those who read its volume's summary.
+/// Records the health in the volume's summary, and a new error also as an Event of the claim.
 pub async fn report(ctx: &Context, situation: &Situation, health: Health<'_>) -> Result<(), Status> {
     let Some((claim, volume)) = situation.claim.as_ref().zip(situation.volume.as_ref()) else { return Ok(()) };
     let (reason, error) = match health {

@@ -128,7 +128,7 @@ impl Backups {
         self.repositories.forget(id, snapshot_ids).await.map_err(destination)
     }
 
-    /// One for each restic repository that has backups of the claim.
+    /// Returns the upkeep of each restic repository that has backups of the claim.
     pub(crate) async fn upkeeps(&self, id: &RepositoryId) -> Result<Vec<Upkeep<'_>>, RepositoryError> {
         let repositories = self.open_all(id).await?;
         let upkeep = |repository| Upkeep { repository, repositories: &self.repositories, sightings: &self.sightings };

@@ -358,7 +358,7 @@ impl Runner<'_> {
 
     async fn begin(&self, subject: &Subject<'_>, record: &Record, records: &[Record]) -> Turn {
         let Subject { backups, repository: id, place, .. } = subject;
-        match (Preparation { ctx: self.ctx, backups, id, place, message: &record.status.message }).run().await {
+        match (Preparation { ctx: self.ctx, backups, id, place, record }).run().await {
             Readiness::Ready => (),
             Readiness::Wait(why) => return self.wait(record, why, SLOT_POLL).await,
             Readiness::Refused(why) => return self.fail(record, &why).await,

@@ -156,14 +156,15 @@ impl Directory {
         if bytes <= SMALL_BYTES_MAX {
             return Ok(());
         }
-        let needed = bytes + SPARE_BYTES;
-        match self.free_bytes().await? {
+        let (free, floor_bytes) = self.at("", |root, _| Ok((crate::free_bytes(root), floor_bytes(root)))).await?;
+        let needed = bytes + SPARE_BYTES + floor_bytes;
+        match free {
             Some(free) if free < needed => Err(Error::NoSpace { path: self.root.clone(), free, needed }),
             _ => Ok(()),
         }
     }
 
-    /// As [`Self::check_space`]. Packs also leave a hundredth of the disk for an index, which grows with them.
+    /// Works like [`Self::check_space`], but also leaves a hundredth of the disk for the index, which grows with the packs.
     pub async fn check_space_for_pack(&self, bytes: u64) -> Result<(), Error> {
         if bytes <= SMALL_BYTES_MAX {
             return Ok(());
@@ -173,9 +174,9 @@ impl Directory {
         self.check_space(bytes + (disk_bytes / 100).min(INDEX_RESERVE_BYTES_MAX)).await
     }
 
-    /// `None` if the file system does not tell.
+    /// Returns the space above the eviction threshold, or `None` if the file system does not tell.
     pub async fn free_bytes(&self) -> Result<Option<u64>, Error> {
-        self.at("", |root, _| Ok(free_bytes(root))).await
+        self.at("", |root, _| Ok(crate::free_bytes(root).map(|free| free.saturating_sub(floor_bytes(root))))).await
     }
 
     /// Runs `work` with the root and the path of `name`.
@@ -298,10 +299,9 @@ fn entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
     absent_as_none(fs::read_dir(folder))?.into_iter().flatten().collect()
 }
 
-/// On a disk of the node, only the space above the eviction threshold counts as free.
-fn free_bytes(root: &Path) -> Option<u64> {
-    let floor_bytes = skiff_base::room::disk_floor(root).map_or(0, |floor| floor.bytes);
-    Some(crate::free_bytes(root)?.saturating_sub(floor_bytes))
+/// With less free space than this, the node evicts pods. It is 0 for a disk that the node does not watch.
+fn floor_bytes(root: &Path) -> u64 {
+    skiff_base::room::disk_floor(root).map_or(0, |floor| floor.bytes)
 }
 
 fn absent_as_none<T>(result: io::Result<T>) -> io::Result<Option<T>> {

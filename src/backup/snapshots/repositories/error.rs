@@ -24,7 +24,13 @@ pub enum Error {
     NoBackups(PathBuf),
     #[error("{} does not respond: check its mount", .0.display())]
     Hung(PathBuf),
-    #[error("no space left in {}: {free} bytes are free, {needed} are needed", path.display())]
+    #[error(
+        "no space left in {}: {} MiB are free, but {} MiB are needed, with the room for prunes and, on a disk of the \
+         node, its eviction threshold",
+        path.display(),
+        .free >> 20,
+        .needed.div_ceil(1 << 20)
+    )]
     NoSpace { path: PathBuf, free: u64, needed: u64 },
 
     #[error("cannot read or store the key of volume backups in the cluster")]

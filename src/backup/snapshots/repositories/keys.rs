@@ -34,7 +34,7 @@ pub trait KeyStore: Send + Sync {
         Box::pin(async { Ok(RotationState::default()) })
     }
 
-    /// As [`KeyStore::write`], for the Secret with the later keys.
+    /// Works like [`KeyStore::write`], but writes the Secret with the later keys.
     fn write_later_keys<'a>(&'a self, _keys: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
         Box::pin(async { Ok(String::new()) })
     }

@@ -27,7 +27,7 @@ pub struct RotationState {
 #[derive(Clone)]
 pub(super) struct Keys {
     pub master: MasterKey,
-    /// The newest last.
+    /// The newest key is the last.
     later: Vec<MasterKey>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Keys {
 pub(super) struct LaterKeys {
     keys: Vec<MasterKey>,
     stored: StoredKey,
-    /// What `stored` contains, if the current token seals it.
+    /// This is the content of `stored`, if the current token seals it.
     saved: Vec<MasterKey>,
     /// No known token opens the Secret, and the destination has not made up for it.
     is_locked: bool,
@@ -129,7 +129,7 @@ impl LaterKeys {
         Ok(())
     }
 
-    /// The saved list. `None` if there are no later keys.
+    /// Returns the saved list, or `None` if there are no later keys.
     pub fn sealed(&self) -> Option<&[u8]> {
         (!self.saved.is_empty()).then_some(self.stored.sealed.as_slice())
     }

@@ -66,14 +66,14 @@ pub struct Repositories {
     key_store: Box<dyn KeyStore>,
     clock: ClockRef,
     key: Mutex<Option<Keys>>,
-    /// By the first repository of a claim, and the ID of a snapshot.
+    /// Maps a claim's first repository and the ID of a snapshot to the repository that has the snapshot.
     holders: Mutex<HashMap<(RepositoryId, String), RepositoryId>>,
     /// When the copies of the key were last found in order. Held while they are checked.
     checked: tokio::sync::Mutex<Option<Duration>>,
     upload_memory: Semaphore,
     requests: Arc<Semaphore>,
     requests_by_repository: Mutex<HashMap<RepositoryId, Weak<Semaphore>>>,
-    /// Those of the same server.
+    /// The snapshots of the cluster's state that the same server takes.
     pub(crate) snapshots: std::sync::OnceLock<Weak<crate::Backup>>,
 }
 
@@ -141,7 +141,7 @@ impl Repositories {
         Arc::new(LocalBackend { repositories: self.clone(), id: id.clone(), rights })
     }
 
-    /// The first repository of each claim of a namespace, or with an empty name of all.
+    /// Lists the first repository of each claim in a namespace. An empty name means all namespaces.
     pub async fn list(&self, cluster: &str, namespace: &str) -> Result<Vec<RepositoryId>, Error> {
         self.prepare_directory().await?;
         let all = match namespace {
@@ -151,7 +151,7 @@ impl Repositories {
         Ok(all.iter().map(RepositoryId::first).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
-    /// Of all the claim's repositories, and sorted. They are file names, so this needs no restic.
+    /// Returns the sorted IDs in all the claim's repositories. They are file names, so this needs no restic.
     pub async fn snapshot_ids(&self, id: &RepositoryId) -> Result<Vec<String>, Error> {
         let mut ids = Vec::from_iter(self.generations(id).await?.into_iter().flat_map(|it| it.snapshot_ids));
         ids.sort();

@@ -5,7 +5,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
-    /// `host` or `host:port`
+    /// The address is `host` or `host:port`.
     pub address: String,
     pub region: String,
 }
@@ -26,7 +26,7 @@ impl Endpoint {
     }
 }
 
-/// What precedes the region in such a host, and the region. FIPS, accelerated and private endpoints are none of them.
+/// Splits a public endpoint of Amazon into its prefix and its region. FIPS, accelerated and private endpoints give `None`.
 fn public_amazon(host: &str) -> Option<(&'static str, Option<&str>)> {
     let name = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
     if name == "s3" {
@@ -39,7 +39,7 @@ fn public_amazon(host: &str) -> Option<(&'static str, Option<&str>)> {
     is_region(region).then_some((prefix, Some(region)))
 }
 
-/// Such as `eu-west-1` or `us-gov-east-1`.
+/// Whether the text has the form of `eu-west-1` or `us-gov-east-1`.
 fn is_region(text: &str) -> bool {
     let parts: Vec<&str> = text.split('-').collect();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');

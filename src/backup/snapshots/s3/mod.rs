@@ -85,7 +85,7 @@ pub struct S3Config {
     pub skip_verify: bool,
     /// Plain HTTP.
     pub insecure: bool,
-    /// How long an upload or download may make no progress.
+    /// An upload or download fails after this time without progress.
     pub timeout: Duration,
 }
 
@@ -284,7 +284,7 @@ impl S3 {
         successful(operation, self.with_timeout(sent).await?)
     }
 
-    /// As [`Self::execute`], with a body. The timeout counts from the last progress, so a slow link is no failure.
+    /// Sends a request with a body. The timeout counts from the last progress, so a slow link is no failure.
     async fn transfer(
         &self,
         operation: &'static str,

@@ -33,7 +33,7 @@ impl Note {
         Ok(Self { path, _lock: file })
     }
 
-    /// `None` while its upload runs.
+    /// Locks the note. Returns `None` while its upload runs.
     fn take(path: PathBuf) -> Option<Self> {
         let file = File::open(&path).ok().filter(|file| file.try_lock().is_ok())?;
         Some(Self { path, _lock: file })
@@ -64,7 +64,7 @@ impl S3 {
         }
     }
 
-    /// `false` if another attempt is worthwhile.
+    /// Aborts an upload. Returns `false` if that has failed and another attempt is worthwhile.
     pub(super) async fn abort(&self, key: &str, upload: &str) -> bool {
         // Without an ID, the request would delete the snapshot.
         if upload.is_empty() {

@@ -4,10 +4,10 @@ use http::Method;
 
 use super::{S3, S3Error, S3Request, xml};
 
-/// What becomes of the objects that skiff deletes.
+/// Says what becomes of the objects that skiff deletes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeletedVersions {
-    /// At once, or by a lifecycle rule.
+    /// They vanish at once, or a lifecycle rule expires them.
     Vanish,
     Stay,
     /// The bucket has versioning, but does not show its lifecycle rules, for this reason.
@@ -17,7 +17,8 @@ pub enum DeletedVersions {
 /// Fails if the bucket does not tell whether it has versioning.
 pub async fn deleted_versions(s3: &S3) -> Result<DeletedVersions, S3Error> {
     let versioning = setting(s3, "versioning", "read the bucket's versioning").await?;
-    if xml::first(&versioning, "Status").as_deref() != Some("Enabled") {
+    // After a suspension, the objects from before it still leave a version when they are deleted.
+    if !matches!(xml::first(&versioning, "Status").as_deref(), Some("Enabled" | "Suspended")) {
         return Ok(DeletedVersions::Vanish);
     }
 

@@ -12,6 +12,7 @@ use crate::testing::{Objects, REPOSITORY, completed, hour, kube_system, record, 
 use skiff_backup::KeyError;
 use skiff_backup::repositories::{Destination, KeyState, KeyStore, Repositories, StoredKey, VolumeBackupConfig};
 use skiff_base::clock::ManualClock;
+use skiff_client::identity::Identity;
 use skiff_object::tree::json;
 
 /// Stands for the nodes and the key, which these tests do not need.
@@ -35,7 +36,7 @@ impl KeyStore for Unused {
     }
 }
 
-/// A repository with the snapshot `1`.
+/// A destination whose only repository has the snapshot `1`.
 struct Site {
     dir: tempfile::TempDir,
     backups: Backups,

@@ -8,10 +8,10 @@ use skiff_restic::Error as ResticError;
 
 /// Up to this size, every examination and every check reads all data.
 const SMALL_BYTES_MAX: u64 = 64 << 20;
-/// Each takes a run of restic. Further packs are only set aside.
+/// The salvage of each pack takes a run of restic. Further packs are only set aside.
 const SALVAGED_PACKS_MAX: usize = 100;
 
-/// Why a repository is examined although its files seem unchanged.
+/// A reason to examine a repository although its files seem unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
     /// A backup has failed, or a restore before it got any data.
@@ -20,7 +20,7 @@ pub enum Doubt {
     Data,
 }
 
-/// What has to be looked at before a backup relies on the repository.
+/// Says what has to be read before a backup relies on the repository.
 pub struct Examination {
     survey: Survey,
     reads_all: bool,
@@ -37,7 +37,9 @@ impl Examination {
     fn of(survey: Survey, doubt: Option<Doubt>) -> Option<Self> {
         // Without an index, a backup refers to nothing that is there.
         let has_content = survey.has(Folder::Index) || survey.has(Folder::Snapshots);
-        let is_needed = has_content && (survey.has_losses() || !survey.has_inventory || doubt.is_some());
+        // The inventory cannot show what was lost of a backup that another leader has made.
+        let is_outdated = !survey.has_inventory || survey.added.iter().any(|file| file.folder == Folder::Snapshots);
+        let is_needed = has_content && (survey.has_losses() || is_outdated || doubt.is_some());
         let reads_all = doubt == Some(Doubt::Data) || total_bytes(&survey.files) <= SMALL_BYTES_MAX;
         is_needed.then_some(Self { survey, reads_all })
     }
@@ -49,7 +51,7 @@ impl Examination {
 }
 
 impl Upkeep<'_> {
-    /// `None` if the repository is as this server has left it.
+    /// Plans the examination before a backup. Returns `None` if the repository is as this server has left it.
     pub async fn examination(&self, doubt: Option<Doubt>) -> Result<Option<Examination>, RepositoryError> {
         let survey = self.survey().await?;
         // The folder was emptied or moved away.
@@ -67,7 +69,7 @@ impl Upkeep<'_> {
         Ok(())
     }
 
-    /// The scheduled check, which reads one of the `parts` of the data.
+    /// Runs the scheduled check, which reads one of the `parts` of the data.
     pub async fn check(&self, part: u32, parts: u32) -> Result<(), RepositoryError> {
         let survey = self.survey().await?;
         self.expect_sound(&survey.touched).await?;
@@ -100,6 +102,8 @@ impl Upkeep<'_> {
     /// Damaged snapshots stay. Without the newest one, a restore would take an older backup and say nothing.
     pub async fn mend(&self, findings: Findings) -> Result<(), RepositoryError> {
         let files = self.files();
+        // A restic that has opened the repository goes on writing, even if its key is gone.
+        self.expect_no_locks().await?;
         match findings {
             Findings::Lost => {
                 tracing::warn!(repository = %self.repository.id, "nothing opens a repository; moving it to its folder lost");
@@ -112,7 +116,7 @@ impl Upkeep<'_> {
         Ok(())
     }
 
-    /// The snapshots that are damaged, or lack data. The repository must have been mended.
+    /// Returns the snapshots that are damaged, or lack data. The repository must have been mended.
     pub async fn broken_snapshots(&self) -> Result<Vec<File>, RepositoryError> {
         let mut broken = Vec::new();
         let mut readable = Vec::new();
@@ -120,36 +124,51 @@ impl Upkeep<'_> {
             if self.files().is_damaged(&file).await? { broken.push(file) } else { readable.push(file) }
         }
 
-        let mut has_whole = readable.is_empty();
-        let mut groups = Vec::from_iter((!readable.is_empty()).then_some(readable.as_slice()));
+        if readable.is_empty() || self.are_whole(&readable).await? {
+            return Ok(broken);
+        }
+
+        // A pack that was missing or unreadable during the repair may be back.
+        self.repository.reindex().await?;
+        let mut groups = vec![readable.as_slice()];
         while let Some(group) = groups.pop() {
-            let ids: Vec<String> = group.iter().map(|file| file.name.clone()).collect();
-            match (self.repository.check_snapshots(&ids).await, group) {
-                (Ok(()), _) => has_whole = true,
-                (Err(ResticError::Damaged(_)), [file]) => broken.push(file.clone()),
-                (Err(ResticError::Damaged(_)), _) => groups.extend(group.chunks(group.len().div_ceil(2))),
-                (Err(error), _) => return Err(error.into()),
+            match (self.are_whole(group).await?, group) {
+                (true, _) => (),
+                (false, [file]) => broken.push(file.clone()),
+                (false, _) => groups.extend(group.chunks(group.len().div_ceil(2))),
             }
         }
 
-        // The fault may lie with none of them.
-        if !has_whole {
-            self.repository.check_snapshots(&[]).await?;
-        }
+        // A pack that has vanished meanwhile fails the check of any snapshot, and also this check of none.
+        self.repository.check_snapshots(&[]).await?;
         Ok(broken)
     }
 
-    /// The caller has to know that a later backup is whole.
+    /// Takes a broken snapshot out of the repository. The caller has to know that a later backup is whole.
     pub async fn set_aside(&self, snapshot: &File) -> Result<(), RepositoryError> {
         Ok(self.files().set_aside(snapshot).await?)
     }
 
-    async fn take_out(&self, found: &[File]) -> Result<(), RepositoryError> {
+    async fn are_whole(&self, snapshots: &[File]) -> Result<bool, RepositoryError> {
+        let ids: Vec<String> = snapshots.iter().map(|file| file.name.clone()).collect();
+        match self.repository.check_snapshots(&ids).await {
+            Err(ResticError::Damaged(_)) => Ok(false),
+            checked => Ok(checked.map(|()| true)?),
+        }
+    }
+
+    async fn take_out(&self, suspects: &[File]) -> Result<(), RepositoryError> {
         let files = self.files();
-        let of = |folder: Folder| Vec::from_iter(found.iter().filter(|file| file.folder == folder));
+        // An outage of a share can look like bad blocks for as long as it lasts.
+        let mut found = Vec::new();
+        for file in suspects {
+            if files.is_damaged(file).await? {
+                found.push(file);
+            }
+        }
+        let of = |folder: Folder| Vec::from_iter(found.iter().copied().filter(|file| file.folder == folder));
         let indexes = of(Folder::Index);
         let packs = of(Folder::Data);
-        self.expect_no_locks().await?;
 
         for index in &indexes {
             files.set_aside(index).await?;
@@ -219,5 +238,7 @@ mod tests {
         assert_eq!(plan(known, "s30", None), Some((true, true)));
         assert_eq!(plan(None, "d10 i20 s30", None), Some((false, false)));
         assert_eq!(plan(known, "d10 i20 s30", Some(Doubt::Data)), Some((false, true)));
+        // Another leader has made a backup, whose pack is gone.
+        assert_eq!(plan(known, "d10 i20 s30 i40 s50", None), Some((false, false)));
     }
 }

@@ -13,7 +13,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::fs;
 use skiff_base::service::Scope;
 
-/// The stamp and the size of each file as one number, by the start of its name.
+/// Maps the start of each file's name to one number that is made of its stamp and its size.
 #[derive(Debug, PartialEq, Eq)]
 struct Inventory(HashMap<u64, u64>);
 
@@ -23,9 +23,9 @@ pub struct Survey {
     pub files: Vec<File>,
     pub has_inventory: bool,
     pub added: Vec<File>,
-    /// Written again, which need not have changed the content.
+    /// These files were written again, which need not have changed their content.
     pub touched: Vec<File>,
-    /// Index files and packs. A snapshot that is gone harms no other.
+    /// Whether an index file or a pack is gone. A snapshot that is gone harms no other.
     pub has_lost_files: bool,
 }
 

@@ -9,15 +9,15 @@ use parking_lot::Mutex;
 
 use super::Upkeep;
 use crate::repository::RepositoryError;
-use skiff_backup::repositories::files::{File, Folder};
+use skiff_backup::repositories::files::{Condition, File, Folder};
 use skiff_restic::Error as ResticError;
 use skiff_volume_api::backups::RepositoryId;
 
 pub const STALE_AFTER: Duration = Duration::from_secs(1800);
-/// Of one repository. Further locks are watched when these have gone.
+/// This many locks of one repository are watched. Further ones are watched when these have gone.
 const WATCHED_MAX: usize = 256;
 
-/// When this leader has first seen each lock, by the monotonic clock. A renewed lock has another name.
+/// Remembers when this leader has first seen each lock, by the monotonic clock. A renewed lock has another name.
 ///
 /// restic goes by the time in a lock, which never passes if the clock of its maker was far ahead.
 #[derive(Default)]
@@ -42,20 +42,20 @@ impl Sightings {
 
 impl Upkeep<'_> {
     pub async fn remove_stale_locks(&self, now: Duration) -> Result<(), RepositoryError> {
-        if self.remove_unreadable_and_unrenewed_locks(now).await? > 0 {
+        if self.remove_locks_without_restic(now).await? > 0 {
             self.repository.unlock().await?;
         }
         Ok(())
     }
 
-    /// For work that is long, and needs the exclusive lock at its end.
+    /// Fails if any restic uses the repository. restic 0.14 itself would ignore a lock that it cannot read.
     pub(super) async fn expect_no_locks(&self) -> Result<(), RepositoryError> {
         let is_locked = self.files().list(Folder::Locks).await?.iter().any(|lock| lock.bytes > 0);
         if is_locked { Err(ResticError::Locked.into()) } else { Ok(()) }
     }
 
-    /// Returns how many locks are left.
-    async fn remove_unreadable_and_unrenewed_locks(&self, now: Duration) -> Result<usize, RepositoryError> {
+    /// Removes the locks that are altered or that nobody renews, and returns how many locks are left.
+    pub async fn remove_locks_without_restic(&self, now: Duration) -> Result<usize, RepositoryError> {
         let files = self.files();
         let locks = files.list(Folder::Locks).await?;
         let stale = self.sightings.note(&self.repository.id, &locks, now);
@@ -63,7 +63,8 @@ impl Upkeep<'_> {
         let mut left = locks.len();
         for lock in locks.iter().take(WATCHED_MAX) {
             // restic 0.14 ignores a damaged lock; later versions wait for a person. An empty one is being written.
-            if stale.contains(&lock.name) || (lock.bytes > 0 && files.is_damaged(lock).await?) {
+            // An error while reading proves nothing about the lock's process.
+            if stale.contains(&lock.name) || (lock.bytes > 0 && files.condition(lock).await? == Condition::Altered) {
                 files.remove_lock(&lock.name).await?;
                 left -= 1;
             }

@@ -10,7 +10,7 @@ mod prune;
 
 pub use damage::{Doubt, Examination};
 pub use locks::{STALE_AFTER, Sightings};
-pub use prune::Leftovers;
+pub use prune::{Leftovers, Pruning};
 
 use crate::repository::RepositoryError;
 use skiff_backup::repositories::Repositories;

@@ -7,18 +7,18 @@ use std::collections::HashSet;
 use super::Upkeep;
 use super::inventory::{Survey, total_bytes};
 use crate::repository::RepositoryError;
-use skiff_backup::repositories::files::{File, Folder};
+use skiff_backup::repositories::files::{Aside, File, Folder};
 use skiff_object::Timestamp;
 use skiff_restic::Error as ResticError;
 
-/// How long a damaged file stays, and the data of a damaged snapshot, for somebody who needs the rest of it.
-const ASIDE_SECS: u64 = 14 * 24 * 3600;
+/// A damaged file and the data of a damaged snapshot stay at least this long, for somebody who needs the rest.
+const ASIDE_SECS: i64 = 14 * 24 * 3600;
 /// Each round has the room that the one before has freed. The next prune does the rest.
 const ROUNDS_MAX: u32 = 12;
-/// Of the packs of a backup.
+/// The packs of a backup are no larger than this.
 const PACK_BYTES_MAX: u64 = 16 << 20;
 
-/// What backups that did not complete have stored.
+/// Describes the packs that unfinished backups have stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leftovers {
     None,
@@ -26,6 +26,29 @@ pub enum Leftovers {
     Reusable,
     /// No index lists them, or the destination has no room for the rest.
     Useless,
+}
+
+/// Says whether the snapshots in the folder `damaged` allow a prune, which would erase the rest of their data.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Pruning {
+    Allowed,
+    /// A snapshot was set aside a short time ago, and the destination has room.
+    Postponed,
+    /// Only a person may give up this snapshot.
+    Blocked(Aside),
+}
+
+impl Pruning {
+    fn of(aside: &[Aside], wanted: &[&str], has_little_room: bool, now: Timestamp) -> Self {
+        let snapshots = || aside.iter().filter(|file| file.is_snapshot);
+        if !has_little_room && snapshots().any(|file| age_secs(file, now).abs() < ASIDE_SECS) {
+            return Self::Postponed;
+        }
+
+        // With a date far in the future, one of two clocks was wrong, and nothing tells the age.
+        let is_kept = |file: &&Aside| wanted.contains(&file.id.as_str()) || age_secs(file, now) <= -ASIDE_SECS;
+        snapshots().find(is_kept).cloned().map_or(Self::Allowed, Self::Blocked)
+    }
 }
 
 impl Leftovers {
@@ -44,7 +67,7 @@ impl Upkeep<'_> {
         Ok(self.files().has_little_room().await?)
     }
 
-    /// Only after a backup has failed or was cancelled: those of another cluster look the same.
+    /// Call it only after a backup has failed or was cancelled, since the new packs of another cluster look the same.
     pub async fn leftovers(&self) -> Result<Leftovers, RepositoryError> {
         let files = self.files();
         let leftovers = Leftovers::of(&self.survey().await?);
@@ -54,29 +77,26 @@ impl Upkeep<'_> {
         Ok(leftovers)
     }
 
-    /// Does nothing while the data of a damaged snapshot is kept, unless new backups need the room.
-    pub async fn prune(&self, now: Timestamp) -> Result<(), RepositoryError> {
+    /// Prunes the repository if its damaged snapshots allow that. `wanted` has the IDs of those that never expire.
+    pub async fn prune(&self, wanted: &[&str], now: Timestamp) -> Result<Pruning, RepositoryError> {
         let files = self.files();
-        let has_little_room = files.has_little_room().await?;
-        let mut is_held = false;
-        for file in files.list_aside().await? {
-            if file.since_secs.abs_diff(now.as_secs()) >= ASIDE_SECS {
-                files.erase_aside(&file).await?;
-            } else {
-                is_held |= file.is_snapshot && !has_little_room;
-            }
-        }
-        if is_held {
-            return Ok(());
+        let aside = files.list_aside().await?;
+        let pruning = Pruning::of(&aside, wanted, files.has_little_room().await?, now);
+        if pruning != Pruning::Allowed {
+            return Ok(pruning);
         }
 
+        self.expect_no_locks().await?;
+        for file in aside.iter().filter(|file| age_secs(file, now) >= ASIDE_SECS) {
+            files.erase_aside(file).await?;
+        }
         self.prune_in_rounds().await?;
         // restic has just found all that the snapshots need, but has not read it.
         let survey = self.survey().await?;
         if survey.touched.is_empty() {
             self.save_inventory(&survey.files).await;
         }
-        Ok(())
+        Ok(pruning)
     }
 
     async fn prune_in_rounds(&self) -> Result<(), RepositoryError> {
@@ -107,6 +127,10 @@ impl Upkeep<'_> {
     }
 }
 
+fn age_secs(file: &Aside, now: Timestamp) -> i64 {
+    now.as_secs().saturating_sub(file.since_secs)
+}
+
 /// Half of the room stays for others who write to the destination.
 fn repack_limit(free_bytes: u64, files: &[File]) -> u64 {
     let index_bytes = total_bytes(files.iter().filter(|file| file.folder == Folder::Index));
@@ -135,6 +159,25 @@ mod tests {
         assert_eq!(leftovers(Some("d10 i20"), "d10 i20 d30"), Leftovers::Useless);
         assert_eq!(leftovers(Some("d10 i20"), "d10 i20 d30 i40"), Leftovers::Reusable);
         assert_eq!(leftovers(Some("d10 i20"), "d10 i20"), Leftovers::None);
+    }
+
+    #[test]
+    fn the_rest_of_a_damaged_backup_goes_only_if_it_expires_and_is_old_or_in_the_way() {
+        let day = |number: i64| Timestamp::from_secs(number * 24 * 3600);
+        let aside = [Aside::named(&format!("{}-snapshots-{}", day(100).as_secs(), "1".repeat(64))).unwrap()];
+        let blocked = Pruning::Blocked(aside[0].clone());
+
+        let scheduled = |has_little_room: bool, today: i64| Pruning::of(&aside, &[], has_little_room, day(today));
+        assert_eq!(scheduled(false, 113), Pruning::Postponed);
+        assert_eq!(scheduled(false, 114), Pruning::Allowed);
+        assert_eq!(scheduled(true, 101), Pruning::Allowed);
+        assert_eq!(scheduled(false, 0), blocked);
+
+        let manual =
+            |has_little_room: bool, today: i64| Pruning::of(&aside, &[&aside[0].id], has_little_room, day(today));
+        assert_eq!(manual(false, 113), Pruning::Postponed);
+        assert_eq!(manual(false, 500), blocked);
+        assert_eq!(manual(true, 101), blocked);
     }
 
     #[test]

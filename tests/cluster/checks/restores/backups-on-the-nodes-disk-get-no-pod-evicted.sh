@@ -11,7 +11,7 @@ leave_free $D/1 $((floor_kib + 110 * 1024))
 
 request VolumeBackup one "claimName: data"
 await "the end of the backup" 'has_ended volumebackup/one' 150; sleep 12
-is "the backup" 'Failed .*no space left.*' "$(phase volumebackup/one) $(field volumebackup/one .status.message)"
+is "the backup" 'Failed .*no space left.*: [34][0-9]{2} MiB are free.*eviction threshold.*' "$(phase volumebackup/one) $(field volumebackup/one .status.message)"
 is "the disk is above the threshold" succeeds "$(outcome test "$(free_kib $D/1)" -gt $floor_kib)"
 is "the pod, and Events of evictions" 'Running ' "$(phase pod/bystander) $(warnings reason=EvictionThresholdMet)"
 tally

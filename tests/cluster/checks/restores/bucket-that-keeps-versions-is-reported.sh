@@ -5,8 +5,10 @@
 . "$here/bucket.bash"
 bucket; site 1
 is "a plain bucket" "" "$(problems | grep BucketKeepsVersions)"
-must s3 put_bucket_versioning '{"VersioningConfiguration": {"Status": "Enabled"}}'
+# Even a suspended versioning keeps the objects from before.
+must s3 put_bucket_versioning '{"VersioningConfiguration": {"Status": "Suspended"}}'
 await "the report" 'problems | grep "BucketKeepsVersions.*no lifecycle rule"'
+must s3 put_bucket_versioning '{"VersioningConfiguration": {"Status": "Enabled"}}'
 must s3 put_bucket_lifecycle_configuration '{"LifecycleConfiguration":
   {"Rules": [{"ID": "old", "Status": "Enabled", "Filter": {"Prefix": ""}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}]}}'
 

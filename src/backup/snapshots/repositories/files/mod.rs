@@ -28,13 +28,13 @@ const CONFIG: &str = "config";
 const DAMAGED: &str = "damaged";
 const LOST: &str = "lost";
 const PROBE: &str = "probe";
-/// The size that a backup gives its packs.
+/// The test file is as large as a pack of a backup.
 const PROBE_BYTES: usize = 8 << 20;
 /// With less room than the next packs may need, a backup does not get far.
 const LITTLE_ROOM_BYTES: u64 = 32 << 20;
-/// A file counts as damaged only if it reads wrongly each time. The fault may be on its way.
+/// A file counts as damaged only if it reads wrongly each time. A single wrong read may be a fault of the link.
 const READS_MAX: u32 = 3;
-/// Of a file that is copied through memory. restic makes none that is larger.
+/// A file that is copied through memory has at most this size. restic makes none that is larger.
 const COPY_BYTES_MAX: u64 = 160 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +51,26 @@ pub struct File {
     pub folder: Folder,
     pub name: String,
     pub bytes: u64,
-    /// Changes when the file is written.
+    /// This number changes when the file is written.
     pub stamp: u64,
 }
 
-/// A file in the folder `damaged`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// The file matches its name, or is gone.
+    Sound,
+    /// The content does not match the name.
+    Altered,
+    /// The disk fails to read the file, although the destination answers.
+    Unreadable,
+}
+
+/// A pack, an index file or a snapshot in the folder `damaged`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aside {
     name: String,
+    /// The name that the file has had in the repository.
+    pub id: String,
     pub since_secs: i64,
     pub is_snapshot: bool,
 }
@@ -81,7 +93,7 @@ impl Folder {
 }
 
 impl File {
-    /// Relative to the repository.
+    /// Returns the path relative to the repository.
     pub fn path(&self) -> String {
         match self.folder {
             Folder::Data => format!("{DATA}/{:.2}/{}", self.name, self.name),
@@ -90,12 +102,29 @@ impl File {
     }
 }
 
+impl Aside {
+    /// Returns `None` for any other file. A key or a config is never erased, since a repository in `lost` may need it.
+    pub fn named(name: &str) -> Option<Self> {
+        let (secs, rest) = name.split_once('-')?;
+        let (folder, id) = rest.split_once('-')?;
+        let since_secs = secs.parse().ok()?;
+
+        let is_content = [DATA, INDEX, SNAPSHOTS].contains(&folder) && skiff_restic::is_id(id);
+        is_content.then(|| Self { name: name.into(), id: id.into(), since_secs, is_snapshot: folder == SNAPSHOTS })
+    }
+
+    /// Returns the path relative to the repository.
+    pub fn path(&self) -> String {
+        format!("{DAMAGED}/{}", self.name)
+    }
+}
+
 impl<'a> Files<'a> {
     pub fn of(repositories: &'a Repositories, id: &'a RepositoryId) -> Self {
         Self { repositories, id }
     }
 
-    /// Without files that are not restic's.
+    /// Lists restic's files in the folder, and no others.
     pub async fn list(&self, folder: Folder) -> Result<Vec<File>, Error> {
         self.repositories.prepare_directory().await?;
         let depth = if folder == Folder::Data { Depth::Descendants } else { Depth::Children };
@@ -111,7 +140,7 @@ impl<'a> Files<'a> {
         Ok(files)
     }
 
-    /// The snapshots, the index and the packs.
+    /// Lists the snapshots, the index files and the packs.
     pub async fn content(&self) -> Result<Vec<File>, Error> {
         let mut files = Vec::new();
         for folder in [Folder::Snapshots, Folder::Index, Folder::Data] {
@@ -120,25 +149,29 @@ impl<'a> Files<'a> {
         Ok(files)
     }
 
-    /// Whether the file does not match its name, or the disk cannot read it. A file that is gone is not damaged.
     pub async fn is_damaged(&self, file: &File) -> Result<bool, Error> {
-        let mut failure = None;
-        for _ in 0..READS_MAX {
-            match self.sha256(&self.path(&file.path())).await {
-                Ok(sha256) if sha256 == file.name => return Ok(false),
-                Err(Error::NotFound) => return Ok(false),
-                Ok(_) => (),
-                Err(error) if is_bad_block(&error) => (),
-                Err(error @ Error::Interrupted(_)) => failure = Some(error),
-                Err(error) => return Err(error),
-            }
-        }
-        // A share whose server is away fails in the same way as a bad block, but for every file.
-        self.list(Folder::Keys).await?;
-        failure.map_or(Ok(true), Err)
+        Ok(self.condition(file).await? != Condition::Sound)
     }
 
-    /// The caller has to know that nobody holds the lock.
+    /// Reads the file. Fails if the destination as a whole fails, or an interruption leaves the answer open.
+    pub async fn condition(&self, file: &File) -> Result<Condition, Error> {
+        let mut condition = Condition::Unreadable;
+        let mut interruption = None;
+        for _ in 0..READS_MAX {
+            match self.sha256(&self.path(&file.path())).await {
+                Ok(sha256) if sha256 == file.name => return Ok(Condition::Sound),
+                Err(Error::NotFound) => return Ok(Condition::Sound),
+                Ok(_) => condition = Condition::Altered,
+                Err(error) if is_bad_block(&error) => (),
+                Err(error @ Error::Interrupted(_)) => interruption = Some(error),
+                Err(error) => return Err(error),
+            }
+            self.expect_an_answer().await?;
+        }
+        interruption.map_or(Ok(condition), Err)
+    }
+
+    /// Removes a lock. The caller has to know that nobody holds it.
     pub async fn remove_lock(&self, name: &str) -> Result<(), Error> {
         self.repositories.storage.delete(&self.path(&format!("{LOCKS}/{name}"))).await
     }
@@ -155,17 +188,11 @@ impl<'a> Files<'a> {
 
     pub async fn list_aside(&self) -> Result<Vec<Aside>, Error> {
         let listing = self.repositories.storage.list(&self.path(DAMAGED), Depth::Children).await?;
-        let parse = |(name, _): (String, u64)| {
-            let (secs, rest) = name.split_once('-')?;
-            let (folder, id) = rest.split_once('-')?;
-            let since_secs = secs.parse().ok().filter(|_| skiff_restic::is_id(id))?;
-            Some(Aside { since_secs, is_snapshot: folder == SNAPSHOTS, name })
-        };
-        Ok(listing.files.into_iter().filter_map(parse).collect())
+        Ok(listing.files.iter().filter_map(|(name, _)| Aside::named(name)).collect())
     }
 
     pub async fn erase_aside(&self, file: &Aside) -> Result<(), Error> {
-        self.repositories.storage.delete(&self.path(&format!("{DAMAGED}/{}", file.name))).await
+        self.repositories.storage.delete(&self.path(&file.path())).await
     }
 
     /// Moves the whole repository to `lost`, so that a new one can be created. An interrupted call can be repeated.
@@ -188,13 +215,13 @@ impl<'a> Files<'a> {
         self.repositories.storage.directory().is_some()
     }
 
-    /// `None` for a bucket.
+    /// Returns `None` for a bucket, which does not tell its free space.
     pub async fn free_bytes(&self) -> Result<Option<u64>, Error> {
         let Some(directory) = self.repositories.storage.directory() else { return Ok(None) };
         directory.free_bytes().await
     }
 
-    /// Whether the destination is a directory that takes few packs more, or none.
+    /// Whether the destination is a directory that has room for only a few more packs.
     pub async fn has_little_room(&self) -> Result<bool, Error> {
         let Some(directory) = self.repositories.storage.directory() else { return Ok(false) };
         match directory.check_space_for_pack(LITTLE_ROOM_BYTES).await {
@@ -214,6 +241,12 @@ impl<'a> Files<'a> {
         }
     }
 
+    /// A share whose server is away fails in the same way as a bad block, but for every file. Ask after each failed read,
+    /// or one outage could fail all reads and end just before the question.
+    async fn expect_an_answer(&self) -> Result<(), Error> {
+        self.list(Folder::Keys).await.map(drop)
+    }
+
     async fn sha256(&self, path: &str) -> Result<String, Error> {
         let mut chunks = self.repositories.storage.get(path, None).await?.chunks;
         let mut hash = Context::new(&SHA256);
@@ -223,7 +256,7 @@ impl<'a> Files<'a> {
         Ok(hex(hash.finish().as_ref()))
     }
 
-    /// Also succeeds if there is no such file.
+    /// Moves a file. It also succeeds if there is no such file.
     async fn relocate(&self, from: &str, to: &str) -> Result<(), Error> {
         let storage = &self.repositories.storage;
         if let Some(directory) = storage.directory() {

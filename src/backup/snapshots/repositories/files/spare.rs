@@ -3,28 +3,28 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{CONFIG, Error, File, Files, Folder, KEYS, is_bad_block, sha256_of};
+use super::{CONFIG, Error, File, Files, Folder, KEYS, READS_MAX, is_bad_block, sha256_of};
 
 pub(super) const NAME: &str = "spare";
-/// restic tries no more than these.
+/// restic tries no more than this many keys.
 const KEYS_MAX: usize = 20;
-/// What restic has encrypted has a nonce and a MAC.
+/// Each file that restic has encrypted has a nonce and a MAC.
 const CIPHERTEXT_BYTES_MIN: usize = 32;
 
-/// As a file: the config and each key on a line in Base64, and then the SHA-256 of these lines.
+/// The file has the config and each key on a line in Base64, and then the SHA-256 of these lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spare {
     config: Vec<u8>,
     keys: Vec<Vec<u8>>,
 }
 
-/// What restic needs to open a repository, as the destination has it.
+/// The files that restic needs to open a repository, as the destination has them.
 pub struct Entrance {
-    /// Empty if it is missing or unreadable.
+    /// The config is empty if its file is missing or unreadable.
     config: Vec<u8>,
     sound_keys: Vec<Vec<u8>>,
     pub damaged_keys: Vec<File>,
-    /// `None` if it is missing or damaged.
+    /// The spare is `None` if its file is missing or damaged.
     pub spare: Option<Spare>,
 }
 
@@ -84,7 +84,7 @@ impl Files<'_> {
         Ok(Entrance { config, sound_keys, damaged_keys, spare })
     }
 
-    /// Also if it is empty or unreadable.
+    /// Whether the file `config` exists, even if it is empty or unreadable.
     pub async fn has_config_file(&self) -> Result<bool, Error> {
         Ok(self.repositories.storage.size(&self.path(CONFIG)).await?.is_some())
     }
@@ -105,7 +105,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// Replaces a config that restic does not take. `false` if the spare has no other one for these keys.
+    /// Replaces a config that restic does not take. Returns `false` if the spare has no other one for these keys.
     pub async fn restore_config(&self, entrance: &Entrance) -> Result<bool, Error> {
         let fits = |spare: &&Spare| spare.keys.iter().any(|key| entrance.sound_keys.contains(key));
         let Some(spare) = entrance.spare.as_ref().filter(fits).filter(|spare| spare.config != entrance.config) else {
@@ -116,12 +116,16 @@ impl Files<'_> {
         Ok(true)
     }
 
-    /// Empty for a file that is missing, on a bad block, or too large to be what its name says.
+    /// Returns no bytes for a file that is missing, on a bad block, or too large to be what its name says.
     async fn read_if_readable(&self, relative: &str) -> Result<Vec<u8>, Error> {
-        match self.repositories.storage.read_small(&self.path(relative)).await {
-            Ok(content) => Ok(content.unwrap_or_default()),
-            Err(error) if is_bad_block(&error) || matches!(error, Error::TooLarge(_)) => Ok(Vec::new()),
-            Err(error) => Err(error),
+        for _ in 0..READS_MAX {
+            match self.repositories.storage.read_small(&self.path(relative)).await {
+                Ok(content) => return Ok(content.unwrap_or_default()),
+                Err(Error::TooLarge(_)) => break,
+                Err(error) if is_bad_block(&error) => self.expect_an_answer().await?,
+                Err(error) => return Err(error),
+            }
         }
+        Ok(Vec::new())
     }
 }

@@ -38,10 +38,11 @@ async fn a_file_that_does_not_match_its_name_is_kept_aside_until_it_is_erased() 
     assert_eq!(files.content().await.unwrap().len(), 1);
 
     std::fs::write(folder(&site).join("damaged/1-my-notes"), "").unwrap();
+    files.set_aside(&store(&files, Folder::Keys, "key", "kez").await).await.unwrap();
     let aside = files.list_aside().await.unwrap();
     assert!(matches!(aside[..], [Aside { is_snapshot: true, .. }]));
     files.erase_aside(&aside[0]).await.unwrap();
-    assert_eq!(std::fs::read_dir(folder(&site).join("damaged")).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(folder(&site).join("damaged")).unwrap().count(), 2);
 }
 
 #[tokio::test]
