@@ -13,13 +13,17 @@ pub fn of_addon(reader: &Reader<'_>, addon: &ObjectRef) -> Option<Problem> {
         return None;
     }
     let tree = reader.tree(addon);
-    let what = match tree.text("status.result") {
-        "Failed" => "cannot be applied",
-        "Conflict" => "contradicts another one",
+    let correct = "Correct the file. The server applies it again by itself.";
+    let (what, remedy) = match tree.text("status.result") {
+        "Failed" => ("cannot be applied", correct),
+        "Conflict" => ("contradicts another one", correct),
+        "Unconfirmed" => {
+            ("may be cut off", "Copy the file again. If it is whole, add the last line `...`, or delete the objects.")
+        }
         _ => return None,
     };
     let message = format!("the manifest {} {what}: {}", tree.text("spec.source"), tree.text("status.message"));
-    Some(Problem::new("ManifestFailed", addon, &message, "Correct the file. The server applies it again by itself."))
+    Some(Problem::new("ManifestFailed", addon, &message, remedy))
 }
 
 pub fn of_chart(reader: &Reader<'_>, chart: &ObjectRef) -> Option<Problem> {

@@ -535,7 +535,7 @@ async fn in_a_conflict_the_object_stays_as_it_is() {
     c.expect_event("ManifestConflict", "ConfigMap default/a is declared differently in b.yaml on n2").await;
 
     c.remove("n2", "b.yaml");
-    c.wait(0).await;
+    c.wait(30).await;
     assert_eq!(c.maps().await, "a=2 b=2");
 
     c.write("n1", "c.yaml", &[map("a", "3")]).await;
@@ -683,11 +683,59 @@ async fn a_file_that_has_lost_its_final_line_break_applies_but_deletes_nothing()
     c.start("n1", &[]).await;
     c.settle().await;
     assert_eq!(c.maps().await, "a=new b=old");
-    c.expect_event("DeletionPostponed", "ends with a line break").await;
+    c.expect_event("DeletionPostponed", "b is not deleted until a.yaml on n1").await;
 
     c.write("n1", "a.yaml", &[block_map("a", "new\n")]).await;
     c.settle().await;
     assert_eq!(c.maps().await, "a=new");
+}
+
+#[tokio::test]
+async fn a_file_that_has_lost_its_last_objects_deletes_them_only_when_that_is_confirmed() {
+    let mut c = Cluster::of(&["n1"]).await;
+    for name in ["deleted", "marked", "renamed"] {
+        let documents = [block_map(name, "x\n"), block_map(&format!("{name}-last"), "x\n")];
+        c.write("n1", &format!("{name}.yaml"), &documents).await;
+        c.write("n1", &format!("{name}.yaml"), &documents[..1]).await;
+    }
+    c.start("n1", &[]).await;
+    c.settle().await;
+    assert_eq!(c.maps().await.matches("-last").count(), 3);
+    assert_eq!(c.addons().await.matches("Unconfirmed").count(), 3);
+
+    c.world.ok(&format!("DELETE {MAPS}/deleted-last"), Tree::Null).await;
+    c.write("n1", "marked.yaml", &[block_map("marked", "x\n...\n")]).await;
+    fs::copy(c.path("n1", "renamed.yaml"), c.path("n1", ".new")).unwrap();
+    fs::rename(c.path("n1", ".new"), c.path("n1", "renamed.yaml")).unwrap();
+    let is_applied = async || {
+        c.settle().await;
+        c.addons().await.matches("Applied").count() == 3
+    };
+    until("the confirmations", is_applied).await;
+    assert_eq!(c.maps().await, "deleted=x marked=x renamed=x");
+}
+
+#[tokio::test]
+async fn a_stale_file_wins_no_conflict_while_the_other_is_away() {
+    let mut c = Cluster::of(&["n1", "n2"]).await;
+    c.write("n1", "more/a.yaml", &[map("a", "new")]).await;
+    c.write("n2", "a.yaml", &[map("a", "stale")]).await;
+
+    c.remove("n1", "more/a.yaml");
+    c.wait(29).await;
+    assert_eq!(c.maps().await, "a=new", "a file that is being replaced");
+    c.write("n1", "more/a.yaml", &[map("a", "new")]).await;
+
+    fs::remove_dir_all(c.path("n1", "more")).unwrap();
+    c.settle().await;
+    assert_eq!(c.maps().await, "a=new", "a missing folder");
+    c.reinstall("n1", &[]).await;
+    c.settle().await;
+    assert_eq!(c.maps().await, "a=new", "a new data directory");
+    assert_eq!(c.addons().await, "n1:more/a.yaml:Removed n2:a.yaml:Conflict");
+
+    c.write("n2", "a.yaml", &[map("a", "new")]).await;
+    assert_eq!(c.addons().await, "n2:a.yaml:Applied");
 }
 
 #[tokio::test]

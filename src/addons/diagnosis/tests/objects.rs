@@ -41,6 +41,7 @@ fn what_a_controller_could_not_apply_is_a_problem() {
     check(&[object(&HELM_CHART, "o", failed("False")), config.clone()], "");
     check(&[config], "ChartMissing o");
     check(&[object(&ADDON, "o", json!({"status": {"result": "Failed"}}))], "ManifestFailed o");
+    check(&[object(&ADDON, "o", json!({"status": {"result": "Unconfirmed"}}))], "ManifestFailed o");
     check(&[object(&ADDON, "o", json!({"status": {"result": "Skipped"}}))], "");
     check(&[object(&VOLUME_SNAPSHOT, "o", json!({"status": {"error": {"message": "x"}}}))], "SnapshotNotTaken o");
 }

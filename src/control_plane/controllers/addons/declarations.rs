@@ -70,6 +70,12 @@ impl<'a> Declarations<'a> {
         }
     }
 
+    /// Whether a file that exists declares the object differently from `own`.
+    pub fn is_contested(&self, own: &Record, id: &ObjectId) -> bool {
+        let mut declaring = self.declared.get(id).into_iter().flatten();
+        declaring.any(|other| !matches!(other.outcome, Outcome::Skipped | Outcome::Removed) && !agree(own, other, id))
+    }
+
     pub fn claim(&self, id: &ObjectId) -> Claim {
         if let Some(record) = self.declared.get(id).and_then(|records| records.first()) {
             return Claim::Declared(record.location());

@@ -9,6 +9,7 @@ use super::ledger::Ledger;
 use super::object_id::ObjectId;
 use super::record::{Outcome, Record, Server};
 use super::records::Records;
+use super::summarize;
 
 const NOT_SEEN: &str = "no server saw it being removed from a file that it had applied";
 
@@ -18,6 +19,8 @@ pub(super) struct Inputs<'a> {
     pub ledger: &'a Ledger,
     pub progress: &'a BTreeMap<String, Progress>,
     pub records: &'a Records,
+    /// Somebody has removed these files, and they have not returned in time.
+    pub withdrawn: BTreeSet<&'a str>,
     /// Objects that this sync has decided to keep, with the reason.
     pub kept: &'a BTreeMap<ObjectId, String>,
 }
@@ -94,9 +97,43 @@ fn declaration(inputs: &Inputs<'_>, source: &str, previous: &Record, applied: &[
         FileState::FolderMissing => (Outcome::Removed, format!("the folder of {source} is missing")),
     };
 
+    if record.outcome == Outcome::Removed && !inputs.withdrawn.contains(source) {
+        record.objects = contested(inputs, previous);
+        if !record.objects.is_empty() {
+            record.message += "; in case the file returns, its conflicts last: delete this Addon to end them";
+        }
+    }
+
     let undeclared = applied.iter().filter(|id| !record.objects.contains_key(**id));
     record.removed = undeclared.map(|id| (*id).clone()).collect();
+
+    let is_applied = matches!(record.outcome, Outcome::Applied | Outcome::Conflict);
+    if is_applied && inputs.files.is_doubtful(source) && !record.removed.is_empty() {
+        let lost = summarize(record.removed.iter().map(ToString::to_string));
+        let conflicts = if record.message.is_empty() { String::new() } else { format!("; {}", record.message) };
+        record.message =
+            format!("it has lost its end, so these objects stay until its last line is `...`: {lost}{conflicts}");
+        record.outcome = Outcome::Unconfirmed;
+    }
     record
+}
+
+/// The declarations that a missing file keeps. Without them, the other side of a conflict would win, however stale it is.
+fn contested(inputs: &Inputs<'_>, previous: &Record) -> BTreeMap<ObjectId, String> {
+    // A file that was renamed and edited at once has had no conflict. A former member declares nothing.
+    let may_have_conflict = !matches!(previous.outcome, Outcome::Applying | Outcome::Applied | Outcome::Skipped);
+    if !may_have_conflict
+        || previous.objects.is_empty()
+        || previous.is_packaged
+        || previous.server.name != inputs.server
+    {
+        return BTreeMap::new();
+    }
+
+    let declarations = inputs.records.declarations();
+    let mut objects = previous.objects.clone();
+    objects.retain(|id, _| declarations.is_contested(previous, id));
+    objects
 }
 
 /// The removed objects whose absence may be a mistake in this file.

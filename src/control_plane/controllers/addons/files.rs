@@ -7,7 +7,7 @@ use std::sync::Arc;
 use skiff_object::Kind;
 
 use super::Addons;
-use super::ending::{Ending, Wholeness};
+use super::ending::{Version, Wholeness};
 use super::folder::{Absence, Folder};
 use super::ledger::Ledger;
 use super::manifest::{self, Content};
@@ -15,7 +15,7 @@ use super::object_id::{ObjectId, Resolver};
 use super::shipped::Packaged;
 
 const CUT_OFF: &str =
-    "the file ends within a line, as an interrupted copy does: copy it again, or end it with a line break";
+    "the file ends as an interrupted copy does: copy it again, or add the last line `...` if it is whole";
 
 pub(super) struct Files {
     pub folder: Arc<Folder>,
@@ -33,8 +33,8 @@ pub(super) struct Files {
 pub(super) struct Manifest {
     pub path: PathBuf,
     pub checksum: String,
-    pub ending: Ending,
-    /// It may be cut off, so the objects that it has lost stay.
+    pub version: Version,
+    /// The file may be cut off, so the objects that it has lost stay.
     pub is_doubtful: bool,
     /// It is exactly what skiff wrote for a packaged component.
     pub is_packaged: bool,
@@ -74,7 +74,8 @@ impl Files {
             let is_this = |it: &Packaged| it.file == source && manifest::checksum(it.text.as_bytes()) == *checksum;
 
             let is_packaged = packaged.iter().any(is_this);
-            let wholeness = if is_packaged { Wholeness::Whole } else { ledger.wholeness(source, *ending) };
+            let version = Version { ending: ending.clone(), file: file.id };
+            let wholeness = if is_packaged { Wholeness::Whole } else { ledger.wholeness(source, &version) };
             if wholeness == Wholeness::CutOff {
                 cut_off.insert(source.clone());
                 continue;
@@ -84,7 +85,7 @@ impl Files {
             let manifest = Manifest {
                 path: file.path.clone(),
                 checksum: checksum.clone(),
-                ending: *ending,
+                version,
                 is_doubtful: wholeness == Wholeness::Doubtful,
                 is_packaged,
                 objects: declared.iter().map(|(id, _)| (id.clone(), resolver.exact(id))).collect(),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
+use super::ending::FileId;
 use super::manifest::{self, Content};
 use super::shipped::Packaged;
 
@@ -40,6 +41,7 @@ pub(super) struct Folder {
 pub(super) struct File {
     pub path: PathBuf,
     pub content: Arc<Content>,
+    pub id: FileId,
     stamp: Option<Stamp>,
     /// Two scans have read the file with this stamp. One is not enough: a write in the same tick of the file
     /// system's clock leaves the stamp as it is.
@@ -123,7 +125,7 @@ impl Folder {
         for Packaged { file, text, .. } in packaged.iter().filter(|it| it.is_enabled) {
             self.files.entry((*file).to_owned()).or_insert_with(|| {
                 let content = content_of(text.as_bytes(), previous.files.get(*file));
-                File { path: root.join(file), content, stamp: None, is_settled: false }
+                File { path: root.join(file), content, id: FileId::default(), stamp: None, is_settled: false }
             });
         }
         self
@@ -163,7 +165,8 @@ impl Folder {
 
 impl File {
     fn unreadable(path: &Path, why: String) -> Self {
-        Self { path: path.to_owned(), content: Arc::new(Content::Unreadable(why)), stamp: None, is_settled: false }
+        let content = Arc::new(Content::Unreadable(why));
+        Self { path: path.to_owned(), content, id: FileId::default(), stamp: None, is_settled: false }
     }
 }
 
@@ -247,14 +250,15 @@ impl Scan<'_> {
         let previous = self.previous.files.get(source);
         let untouched = previous.filter(|file| file.stamp == stamp);
         if let Some(file) = untouched.filter(|file| file.is_settled && self.reread == Reread::Touched) {
-            return File { path, content: file.content.clone(), stamp, is_settled: true };
+            return File { path, content: file.content.clone(), id: file.id, stamp, is_settled: true };
         }
 
         let bytes = match manifest::read(&path) {
             Ok(bytes) => bytes,
             Err(error) => return File::unreadable(&path, format!("cannot read {source}: {error}")),
         };
-        File { path, content: content_of(&bytes, previous), stamp, is_settled: untouched.is_some() }
+        let id = FileId { inode: metadata.ino(), created_at: created_at(&path) };
+        File { path, content: content_of(&bytes, previous), id, stamp, is_settled: untouched.is_some() }
     }
 
     fn unlisted(&mut self, path: &Path, source: &str, error: &io::Error) {
@@ -274,6 +278,12 @@ fn content_of(bytes: &[u8], previous: Option<&File>) -> Arc<Content> {
         Some(file) => file.content.clone(),
         None => Arc::new(Content::of(bytes)),
     }
+}
+
+/// Not every file system records this time, and the standard library does not read it with musl.
+fn created_at(path: &Path) -> Option<(i64, u32)> {
+    let found = statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?;
+    (found.stx_mask & StatxFlags::BTIME.bits() != 0).then_some((found.stx_btime.tv_sec, found.stx_btime.tv_nsec))
 }
 
 /// A bind mount may have the device of its parent. Kernels before 5.8 do not tell.

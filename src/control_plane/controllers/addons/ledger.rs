@@ -14,7 +14,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
 use skiff_base::rand::{self, Rand};
 
-use super::ending::{Ending, Wholeness};
+use super::ending::{Version, Wholeness};
 use super::files::{FileState, Files};
 use super::object_id::ObjectId;
 
@@ -27,9 +27,9 @@ pub(super) struct Ledger {
     pub marker: String,
     /// The subfolders that were mount points in the last scan.
     mounts: BTreeSet<String>,
-    /// Of the last version of each file that looked whole.
+    /// Each file is compared with its last version that looked whole.
     #[serde(default)]
-    endings: BTreeMap<String, Ending>,
+    versions: BTreeMap<String, Version>,
     #[serde(with = "pairs")]
     pub objects: BTreeMap<ObjectId, Applied>,
 }
@@ -57,7 +57,7 @@ impl Ledger {
             id: random_id(rand),
             marker: random_id(rand),
             mounts: BTreeSet::new(),
-            endings: BTreeMap::new(),
+            versions: BTreeMap::new(),
             objects: BTreeMap::new(),
         }
     }
@@ -79,17 +79,20 @@ impl Ledger {
     }
 
     /// Follows objects that moved to another file, and forgets those whose absence proves nothing.
-    pub fn follow(&mut self, files: &Files) {
+    ///
+    /// Returns the known files that somebody has removed.
+    pub fn follow(&mut self, files: &Files) -> Vec<String> {
         if !files.folder.is_listed() {
-            return;
+            return Vec::new();
         }
         let is_folder_replaced = self.is_folder_replaced(files);
         let mounts_before = std::mem::replace(&mut self.mounts, files.folder.mounts.clone());
         let unmounted: Vec<&String> = mounts_before.difference(&files.folder.mounts).collect();
+        let has_other_folder =
+            |source: &str| is_folder_replaced || unmounted.iter().any(|mount| Path::new(source).starts_with(mount));
 
         self.objects.retain(|id, applied| {
-            let is_replaced =
-                is_folder_replaced || unmounted.iter().any(|mount| Path::new(&applied.source).starts_with(mount));
+            let is_replaced = has_other_folder(&applied.source);
             let proves_removal = match files.state(&applied.source) {
                 FileState::Valid(manifest) if manifest.digests.contains_key(id) => return true,
                 FileState::Invalid { .. } | FileState::Unreadable(_) | FileState::Skipped(_) => return !is_replaced,
@@ -108,15 +111,31 @@ impl Ledger {
             true
         });
 
-        // An ending outlasts its file as long as the file's objects do, since a copy may begin with a removal.
+        let is_removed =
+            |source: &&String| matches!(files.state(source), FileState::Removed) && !has_other_folder(source);
+        let removed = self.versions.keys().filter(is_removed).cloned().collect();
+
+        // A version outlasts its file as long as the file's objects do, since a copy may begin with a removal.
         let sources: BTreeSet<&String> = self.objects.values().map(|applied| &applied.source).collect();
-        self.endings.retain(|source, _| sources.contains(source));
-        let whole = files.valid().filter(|(_, manifest)| !manifest.is_doubtful);
-        self.endings.extend(whole.map(|(source, manifest)| (source.clone(), manifest.ending)));
+        self.versions.retain(|source, _| sources.contains(source) || files.folder.files.contains_key(source));
+        for (source, manifest) in files.valid() {
+            // The doubt ends with the last object that it protects.
+            let is_lost =
+                |(id, applied): (&ObjectId, &Applied)| applied.source == *source && !manifest.digests.contains_key(id);
+            if !manifest.is_doubtful || !self.objects.iter().any(is_lost) {
+                self.versions.insert(source.clone(), manifest.version.clone());
+            }
+        }
+        removed
     }
 
-    pub fn wholeness(&self, source: &str, ending: Ending) -> Wholeness {
-        ending.compare(self.endings.get(source).copied())
+    pub fn wholeness(&self, source: &str, version: &Version) -> Wholeness {
+        let before = self.versions.get(source);
+        // Releases up to 0.4 have applied files without noting their versions.
+        if before.is_none() && self.objects.values().any(|applied| applied.source == source) {
+            return Wholeness::Whole;
+        }
+        version.compare(before)
     }
 
     /// Whether objects were applied from files below this subfolder.

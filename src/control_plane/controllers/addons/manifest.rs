@@ -38,9 +38,11 @@ pub(super) enum Content {
 impl Content {
     pub fn of(bytes: &[u8]) -> Self {
         let checksum = checksum(bytes);
-        match parse(bytes) {
-            Ok(objects) => {
-                Self::Valid { checksum, objects: objects.into_iter().map(summary).collect(), ending: Ending::of(bytes) }
+        match parse_in_file_order(bytes) {
+            Ok(mut objects) => {
+                let ending = Ending::of(bytes, &objects);
+                objects.sort_by_key(rank);
+                Self::Valid { checksum, objects: objects.into_iter().map(summary).collect(), ending }
             }
             Err(error) => {
                 let text = String::from_utf8_lossy(&text::to_utf8(bytes)).into_owned();
@@ -94,6 +96,12 @@ fn summary(mut object: Tree) -> (ObjectId, String) {
 
 /// The objects of a file: CRDs first, then namespaces, then the rest in file order.
 pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
+    let mut objects = parse_in_file_order(bytes)?;
+    objects.sort_by_key(rank);
+    Ok(objects)
+}
+
+fn parse_in_file_order(bytes: &[u8]) -> Result<Vec<Tree>, String> {
     // A failed export or a full disk leaves such a file. A file with only comments does declare nothing.
     let text = text::to_utf8(bytes);
     if text.trim_ascii().is_empty() {
@@ -107,7 +115,6 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
     for tree in documents(text)? {
         flatten(tree, &mut objects)?;
     }
-    objects.sort_by_key(rank);
     Ok(objects)
 }
 

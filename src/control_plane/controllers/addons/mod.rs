@@ -107,6 +107,8 @@ pub struct Controller {
     has_published: bool,
     progress: BTreeMap<String, Progress>,
     timers: BTreeMap<ObjectId, Timer>,
+    /// A file that somebody has removed keeps its side of a conflict until this time.
+    departures: BTreeMap<String, Duration>,
 }
 
 /// What stays the same during one sync.
@@ -152,6 +154,7 @@ impl Controller {
             has_published: false,
             progress: BTreeMap::new(),
             timers: BTreeMap::new(),
+            departures: BTreeMap::new(),
         }
     }
 
@@ -216,6 +219,7 @@ impl Controller {
     /// A running timer needs a sync after every scan: only then does a failure show that the cluster was unreachable.
     fn has_work(&self, now: Duration) -> bool {
         self.timers.values().any(|timer| timer.due.is_some())
+            || !self.departures.is_empty()
             || self.progress.values().any(|progress| progress.retry_at.is_some_and(|at| now >= at))
     }
 
@@ -238,7 +242,9 @@ impl Controller {
             membership: (self.addons.membership)(),
         };
 
-        self.ledger.follow(&cx.files);
+        for source in self.ledger.follow(&cx.files) {
+            self.departures.entry(source).or_insert(cx.now + prune::DELAY);
+        }
         if self.ledger.is_folder_replaced(&cx.files) {
             self.mark_folder().await;
         }
@@ -267,6 +273,11 @@ impl Controller {
             return Err(Status::new(Reason::Conflict, "another server has a copy of the record of applied manifests"));
         }
         self.adopt_disabled(cx, &records);
+        self.forget_deleted(cx, &records).await;
+        self.departures.retain(|source, _| {
+            let still_declares = records.own.get(source).is_some_and(|stored| !stored.record.objects.is_empty());
+            still_declares && matches!(cx.files.state(source), FileState::Removed)
+        });
         // A file is applied anew when its content has changed, and when its Addon was deleted.
         self.progress.retain(|source, progress| {
             let is_same = matches!(cx.files.state(source), FileState::Valid(it) if it.checksum == progress.checksum);

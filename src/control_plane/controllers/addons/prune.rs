@@ -15,21 +15,20 @@ use super::files::FileState;
 use super::ledger::Applied;
 use super::manifest::Content;
 use super::object_id::ObjectId;
-use super::publish::kept_message;
+use super::publish::{is_cached, kept_message};
 use super::records::{Records, Stored};
 use super::{Context, Controller};
 
 /// How long an object must be undeclared. Covers a file that is being replaced, or moved to another server.
-const DELAY: Duration = Duration::from_secs(30);
+pub(super) const DELAY: Duration = Duration::from_secs(30);
 const PRUNE: &str = "skiff.io/prune";
 /// Built-in kinds whose deletion erases data. A manifest only adds labels to a Node, and its pods would go with it.
 static PROTECTED: [&Kind; 6] =
     [&NAMESPACE, &PERSISTENT_VOLUME_CLAIM, &PERSISTENT_VOLUME, &CUSTOM_RESOURCE_DEFINITION, &STATEFUL_SET, &NODE];
 
-/// Runs for a removed object, and starts again whenever its claim changes, or the doubt about its file.
+/// Runs for a removed object, and starts again whenever its claim changes.
 pub(super) struct Timer {
     claim: Claim,
-    is_doubtful: bool,
     /// `None` for a held object, once that has been reported.
     pub due: Option<Duration>,
 }
@@ -67,6 +66,16 @@ impl Controller {
         }
     }
 
+    /// Forgets the objects that a doubtful file has lost, once somebody has deleted them. That confirms the file's end.
+    pub(super) async fn forget_deleted(&mut self, cx: &Context, records: &Records) {
+        let doubtful = records.own.values().filter(|stored| cx.files.is_doubtful(&stored.record.source));
+        for id in doubtful.flat_map(|stored| &stored.record.removed) {
+            if !is_cached(&cx.resolver, id) && !self.may_exist(&cx.resolver, id).await {
+                self.forget(id);
+            }
+        }
+    }
+
     /// Settles the removed objects whose timers have expired. Returns those that are kept, with the reason.
     pub(super) async fn prune(&mut self, cx: &Context, records: &Records) -> BTreeMap<ObjectId, String> {
         let mut round = Round { cx, records, declarations: records.declarations(), kept: BTreeMap::new() };
@@ -85,13 +94,7 @@ impl Controller {
                     self.forget(id);
                 }
                 Claim::Held(other) => {
-                    let message = format!("{id} is not deleted until {other} can be applied");
-                    self.addons.recorder.record(ObjectEvent::warning(addon, "DeletionPostponed", message));
-                    self.timers.entry(id.clone()).and_modify(|timer| timer.due = None);
-                }
-                Claim::Unclaimed if cx.files.is_doubtful(&stored.record.source) => {
-                    let message =
-                        format!("{id} is not deleted until its file ends with a line break: it may be cut off");
+                    let message = format!("{id} is not deleted until {other} is repaired or confirmed");
                     self.addons.recorder.record(ObjectEvent::warning(addon, "DeletionPostponed", message));
                     self.timers.entry(id.clone()).and_modify(|timer| timer.due = None);
                 }
@@ -109,16 +112,14 @@ impl Controller {
 
         for (source, stored) in &round.records.own {
             let is_disabled = matches!(round.cx.files.state(source), FileState::Disabled);
-            let is_doubtful = round.cx.files.is_doubtful(source);
             // Anybody with access to Addons can write this list. Only the ledger entitles to a deletion.
             let is_applied = |id: &&ObjectId| self.ledger.objects.get(*id).is_some_and(|it| it.source == *source);
 
             for id in stored.record.removed.iter().filter(is_applied) {
                 let claim = round.declarations.claim(id);
                 let delay = if is_disabled && claim == Claim::Unclaimed { Duration::ZERO } else { DELAY };
-                let running =
-                    previous.remove(id).filter(|timer| timer.claim == claim && timer.is_doubtful == is_doubtful);
-                let timer = running.unwrap_or(Timer { claim, is_doubtful, due: Some(now + delay) });
+                let running = previous.remove(id).filter(|timer| timer.claim == claim);
+                let timer = running.unwrap_or(Timer { claim, due: Some(now + delay) });
 
                 if timer.due.is_some_and(|due| now >= due) {
                     due.push((id, stored));

@@ -28,6 +28,7 @@ impl Controller {
             ledger: &self.ledger,
             progress: &self.progress,
             records,
+            withdrawn: self.departures.iter().filter(|(_, end)| cx.now >= **end).map(|(source, _)| &**source).collect(),
             kept,
         });
 
@@ -101,7 +102,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn may_exist(&self, resolver: &Resolver, id: &ObjectId) -> bool {
+    pub(super) async fn may_exist(&self, resolver: &Resolver, id: &ObjectId) -> bool {
         let Some(kind) = resolver.any_version(id) else { return false };
         match self.addons.client.find(&kind, &id.namespace, &id.name).await {
             Ok(found) => found.is_some_and(|object| !object.meta().is_deleting()),
@@ -139,7 +140,7 @@ impl Controller {
     }
 }
 
-fn is_cached(resolver: &Resolver, id: &ObjectId) -> bool {
+pub(super) fn is_cached(resolver: &Resolver, id: &ObjectId) -> bool {
     let key = resolver.any_version(id).map(|kind| kind.key(&id.namespace, &id.name));
     key.is_some_and(|key| resolver.snapshot.object(&key).is_some())
 }
@@ -164,6 +165,7 @@ fn events(addon: &Reference, previous: &Record, record: &Record, state: &FileSta
             (Outcome::Applied, _) => normal("AppliedManifest", format!("Applied manifest at \"{source}\"")),
             (Outcome::Skipped, _) => normal("SkippedManifest", message),
             (Outcome::Removed, _) => normal("RemovedManifest", message),
+            (Outcome::Unconfirmed, _) => warning("ManifestUnconfirmed", message),
             (Outcome::Conflict, _) => warning("ManifestConflict", message),
             (Outcome::Failed, FileState::Invalid { .. }) => refused(addon, source, "ParseManifestFailed", message),
             (Outcome::Failed, FileState::Unreadable(_)) => warning("ReadManifestFailed", message),

@@ -48,20 +48,24 @@ pub(super) enum Outcome {
     Applied,
     /// Applied, except for objects that another file declares differently.
     Conflict,
+    /// The file is applied, but may be cut off. The objects that it has lost stay until a person confirms its end.
+    Unconfirmed,
     Failed,
     Skipped,
-    /// The file is gone. The Addon remains while it has removed or kept objects.
+    /// The file is gone. The Addon remains while it has removed or kept objects, or takes part in a conflict.
     Removed,
 }
 
 impl Outcome {
-    const ALL: [Self; 6] = [Self::Applying, Self::Applied, Self::Conflict, Self::Failed, Self::Skipped, Self::Removed];
+    const ALL: [Self; 7] =
+        [Self::Applying, Self::Applied, Self::Conflict, Self::Unconfirmed, Self::Failed, Self::Skipped, Self::Removed];
 
     fn as_str(self) -> &'static str {
         match self {
             Self::Applying => "Applying",
             Self::Applied => "Applied",
             Self::Conflict => "Conflict",
+            Self::Unconfirmed => "Unconfirmed",
             Self::Failed => "Failed",
             Self::Skipped => "Skipped",
             Self::Removed => "Removed",
@@ -136,7 +140,7 @@ impl Record {
 
     /// Whether nothing is left to tell about the file.
     pub fn is_obsolete(&self) -> bool {
-        self.outcome == Outcome::Removed && self.removed.is_empty() && self.kept.is_empty()
+        self.outcome == Outcome::Removed && self.objects.is_empty() && self.removed.is_empty() && self.kept.is_empty()
     }
 }
 
@@ -192,7 +196,7 @@ pub(super) fn definition() -> Tree {
                             "packaged": {"type": "boolean", "description": "The file is a packaged component's."},
                         }},
                         "status": {"type": "object", "properties": {
-                            "result": text("Applying, Applied, Conflict, Failed, Skipped or Removed."),
+                            "result": text("Applying, Applied, Conflict, Unconfirmed, Failed, Skipped or Removed."),
                             "message": text("Details of the result."),
                             "objects": objects("The objects that the file declares.", Some("digest")),
                             "removed": objects("Objects that it declared, and that wait for their deletion.", None),

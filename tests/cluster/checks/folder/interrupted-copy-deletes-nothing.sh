@@ -1,21 +1,29 @@
 #!/usr/bin/env bash
-# A copy that ends within a line deletes no objects, and changes none if it ends with a block. Whole files apply, however they end.
+# An interrupted copy deletes no objects, wherever it ends, and changes none. The end mark of YAML confirms an edit that looks like one.
 . "$CHECKS/lib.sh"
 up 1 --disable-agent; M=$D/1/server/manifests
 map() { printf -- '---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata:\n  v: %s' $1 $2; }
 long=$(printf 'x%.0s' {1..5000})
-for name in block line edited; do { map $name $long; echo; map $name-last old; echo; } >$D/$name.yaml; cp $D/$name.yaml $M/; done
-map page $long | head -c 4096 >$M/page.yaml
-within 30 k get configmap block-last line-last edited-last page || broken "the manifests are not applied"
+for name in block within line between edited renamed; do { map $name $long; echo; map $name-last old; echo; } >$D/$name.yaml; cp $D/$name.yaml $M/; done
+map first $long | head -c 4096 >$M/first.yaml
+{ map page $long | head -c 4095; echo; } >$M/page.yaml
+within 30 k get configmap {block,within,line,between,edited,renamed}-last page || broken "the manifests are not applied"
+within 30 '[ -n "$(field addon/first .status.result -n kube-system)" ]'
+is "a first copy that was cut" Failed "$(field addon/first .status.result -n kube-system)$(field cm/first .metadata.name)"
+# Its missing part may declare anything, so it postpones all deletions.
+rm $M/first.yaml
 
 head -c 4096 $D/block.yaml >$M/block.yaml
-head -c 5030 $D/line.yaml >$M/line.yaml
-map edited new >$M/edited.yaml
-is "an edit without a final line break" yes "$(works '[ $(field cm/edited .data.v) = new ]')"
-within 60 'k get events -A | grep "edited-last is not deleted until"' || wrong "no Event tells of the postponed deletion"
-echo >>$M/edited.yaml
-is "its deletion with the line break" yes "$(within 60 '! k get configmap edited-last' && echo yes)"
+head -c 5030 $D/within.yaml >$M/within.yaml
+head -n 5 $D/line.yaml >$M/line.yaml
+head -n 6 $D/between.yaml >$M/between.yaml
+head -n 6 $D/edited.yaml >$M/edited.yaml
+sed -i 7,12d $M/renamed.yaml
+is "the last object of a file that was renamed into place" yes "$(works '! k get configmap renamed-last')"
+is "the status" yes "$(works "on 1 skiff status --data-dir $D/1 | grep 'edited.yaml may be cut off'")"
+echo ... >>$M/edited.yaml
+is "the last object of a file with the end mark" yes "$(works '! k get configmap edited-last')"
 
-is "the length of a value that was cut at a block" 5000 "$(field cm/block .data.v | tr -d '\n' | wc -c)"
-is "the objects behind the cuts" 2 "$(k get configmap block-last line-last -o name | wc -l)"
+for name in block within line; do is "the length of the value in $name.yaml" 5000 "$(field cm/$name .data.v | tr -d '\n' | wc -c)"; done
+is "the objects behind the cuts" 4 "$(k get configmap {block,within,line,between}-last -o name | wc -l)"
 tally
