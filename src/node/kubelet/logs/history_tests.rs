@@ -9,7 +9,7 @@ use super::files::{LogFiles, PodId, PodRecord};
 use super::forward::reader::Reader;
 use super::forward::{Destination, encode};
 use super::history::{Limits, trim};
-use super::search::search;
+use super::search::{search, skip_later};
 use skiff_object::Timestamp;
 use skiff_object::log_search::{Page, PageBuilder, Query};
 
@@ -47,6 +47,7 @@ impl Node {
 
     fn reader(&self) -> Reader {
         let mut reader = Reader::new(self.files.clone(), self.dir.path().join("offsets"));
+        reader.follow_copies();
         reader.scan(true);
         reader
     }
@@ -167,6 +168,53 @@ fn forwarding_continues_after_restarts_rotation_and_deletion() {
     assert_eq!(scanned.next_batch()[0].records[0].text, b"same inode");
     assert_eq!(node.forward(), ["same inode"]);
     assert!(node.forward().is_empty());
+}
+
+#[test]
+fn a_search_for_early_lines_skips_the_later_ones_unless_the_clock_was_set_back() {
+    let (node, path) = (Node::new(), "a_p_1/main/0.log");
+    let filler = "x".repeat(200);
+    let later: String = (100..6_000).map(|secs| line(secs, &filler)).collect();
+    let until = r#"{"until":"50000000000.0.0"}"#;
+    node.append(path, line(1, "early") + &later);
+
+    let file = File::open(node.files.0.join(path)).unwrap();
+    assert!(skip_later(&file, 50_000_000_000, Instant::now() + Duration::from_secs(600)).unwrap() < 300_000);
+    assert_eq!(node.texts(until), ["early"]);
+
+    node.append(path, line(2, "set back") + &later);
+    assert_eq!(node.texts(until), ["early", "set back"]);
+}
+
+#[test]
+fn lines_that_are_removed_unread_are_counted() {
+    let node = Node::new();
+    node.append("a_sent_1/main/0.log", line(1, "sent") + "unfinished");
+    let mut reader = node.reader();
+    assert_eq!(reader.next_batch().len(), 1);
+
+    node.append("a_unsent_2/main/0.log", line(2, "unsent"));
+    reader.survey();
+    let deleted = [node.retire("a_sent_1"), node.retire("a_unsent_2")];
+    reader.survey();
+    assert_eq!(reader.take_lost_bytes(), 0);
+
+    trim(&node.files, &deleted, Limits { age: Duration::ZERO, bytes: None }, 0);
+    reader.survey();
+    assert_eq!(reader.take_lost_bytes(), line(2, "unsent").len() as u64);
+}
+
+#[test]
+fn a_copied_log_is_not_forwarded_again() {
+    let (node, path) = (Node::new(), "a_p_1/main/0.log");
+    node.append(path, line(1, "sent"));
+    assert_eq!(node.forward(), ["sent"]);
+
+    let copy = node.dir.path().join("copy");
+    fs::copy(node.files.0.join(path), &copy).unwrap();
+    fs::rename(&copy, node.files.0.join(path)).unwrap();
+    node.append(path, line(2, "new"));
+    assert_eq!(node.forward(), ["new"]);
 }
 
 #[test]

@@ -14,6 +14,9 @@ use skiff_object::Timestamp;
 use skiff_object::log_search::{Line, Page, PageBuilder, Position, Query, nanos};
 
 const BLOCK_BYTES: u64 = 64 << 10;
+/// A search for earlier lines reads one probe for each stride of later lines.
+const STRIDE_BYTES: u64 = 256 << 10;
+const PROBE_BYTES: u64 = 4 << 10;
 /// A file's modification time is coarser than the times of its lines.
 const MODIFIED_SLACK_SECS: i64 = 2;
 
@@ -69,15 +72,56 @@ fn selects(files: &LogFiles, query: &Query, pod: &PodId) -> bool {
     matches(&query.namespace_uid, &record.namespace_uid) && query.labels.iter().all(|it| it.matches(&record.labels))
 }
 
+/// Returns the end of a line, behind which all lines are later than `until_nanos`.
+///
+/// It samples every stride, since a bisection would miss the lines that were written after the clock was set back.
+pub(super) fn skip_later(file: &File, until_nanos: i64, deadline: Instant) -> io::Result<u64> {
+    let mut end = file.metadata()?.len();
+    let mut next = end.checked_sub(PROBE_BYTES);
+    let mut later_nanos = None;
+
+    while let Some(start) = next.filter(|_| Instant::now() < deadline) {
+        next = start.checked_sub(STRIDE_BYTES);
+        let Some((line_end, time_nanos)) = probe(file, start)? else { continue };
+        if time_nanos <= until_nanos || later_nanos.is_some_and(|later| later < time_nanos) {
+            break;
+        }
+        // Only the lines between two probes are known to be late.
+        if later_nanos.replace(time_nanos).is_some() {
+            end = line_end;
+        }
+    }
+    Ok(end)
+}
+
+/// Returns the end and the time of the first whole line in the probe at `start`.
+fn probe(file: &File, start: u64) -> io::Result<Option<(u64, i64)>> {
+    let mut block = [0; PROBE_BYTES as usize];
+    file.read_exact_at(&mut block, start)?;
+
+    let mut lines = block.split_inclusive(|byte| *byte == b'\n');
+    let (Some(rest), Some(raw)) = (lines.next(), lines.next()) else { return Ok(None) };
+    let entry = line::parse(raw).filter(|entry| raw.ends_with(b"\n") && !entry.is_partial);
+    let end = start + (rest.len() + raw.len()) as u64;
+    Ok(entry.and_then(|entry| entry.timestamp()).map(|time| (end, nanos(time))))
+}
+
 impl Search<'_> {
     fn is_too_old(&self, time: Timestamp) -> bool {
         Some(nanos(time)) < self.query.since_nanos.max(self.page.older().map(|older| older.nanos))
     }
 
+    fn end_of_wanted(&self, file: &File) -> io::Result<u64> {
+        match self.query.until {
+            Some(until) => skip_later(file, until.nanos, self.deadline),
+            None => Ok(file.metadata()?.len()),
+        }
+    }
+
     fn read(&mut self, log: &LogFile, file: &File) -> io::Result<()> {
         let mut pending = [Pending::default(), Pending::default()];
         // `rest` is the part of an entry that began before the last block.
-        let (mut start, mut rest) = (file.metadata()?.len(), Vec::new());
+        let (mut start, mut rest) = (self.end_of_wanted(file)?, Vec::new());
         while start > 0 {
             if Instant::now() >= self.deadline {
                 return Err(io::ErrorKind::TimedOut.into());

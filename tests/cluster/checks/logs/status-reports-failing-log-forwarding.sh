@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# If a node has been unable to forward its logs for a minute, `skiff status` says so.
+# If a node has been unable to forward its logs for a minute, `skiff status` says so. An Event tells of lines that were removed unsent.
 . "$CHECKS/lib.sh"
 lab hosts "$L" 1
 cat >"$D/receiver.py" <<'PY'
@@ -11,11 +11,13 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(('198.18.0.254', 4318), Receiver).serve_forever()
 PY
 background 0 python3 "$D/receiver.py"
-up 1 --log-forward-url http://198.18.0.254:4318 --log-forward-header 'Authorization=Bearer expired'
+up 1 --log-forward-url http://198.18.0.254:4318 --log-forward-header 'Authorization=Bearer expired' --log-history-max-size 1Ki
 pod app 'echo hello; exec sleep 1d'
 within 20 grep -a '401 Unauthorized' "$D/1.log" || broken "nothing is sent"
-for _ in $(seq 13); do
-  sleep 5; report=$(on 1 skiff status --data-dir "$D/1" 2>&1)
-  seen=$(grep -iE -m 1 'forward|198\.18\.0\.254:4318' <<<"$report") && right "$seen"
-done
-wrong "after 65 seconds of 401: $(tail -n 1 <<<"$report")"
+pod lost 'echo unsent; exec sleep 1d'; running pod/lost
+is "the status" yes "$(within 65 "on 1 skiff status --data-dir $D/1 2>&1 | grep -iE 'forward|198.18.0.254:4318'" && echo yes)"
+
+# The node lists its logs every 10 s, and the history has no room for this one.
+sleep $((12 * SLOWDOWN)); k delete pod lost >/dev/null
+is "the Event about lost lines" yes "$(works 'warnings reason=LogsLost | grep ^n1')"
+tally

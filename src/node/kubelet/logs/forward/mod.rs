@@ -3,29 +3,39 @@
 //! The log files are the queue: an outage costs neither memory nor disk writes, and loses only what the history's
 //! limits remove meanwhile. A file's offset advances when the receiver has accepted its lines.
 
+mod backlog;
 mod delivery;
 mod destination;
 pub(super) mod encode;
 pub(super) mod reader;
 mod reply;
 
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use self::delivery::Delivery;
 pub use self::delivery::NOT_FORWARDED;
 pub use self::destination::Destination;
 use self::reader::Reader;
 use super::files::LogFiles;
-use crate::context::ContextRef;
+use crate::context::{Context, ContextRef};
+use skiff_base::metrics::metrics;
 use skiff_base::service::Scope;
 use skiff_base::watch::{Watch, WatchFlags};
+use skiff_client::ObjectEvent;
 
 /// How long lines are gathered for a batch.
 const GATHER: Duration = Duration::from_secs(1);
 /// Minimum pause between writes of the offsets, which would wear flash storage. A crash repeats this much.
 const SAVE_PAUSE: Duration = Duration::from_secs(60);
+/// While lines wait for the receiver, the files are listed this often. Logs are not rotated more often.
+const SURVEY_PERIOD: Duration = Duration::from_secs(10);
+
+metrics! { Kubelet:
+    LOST: Counter = "skiff_log_forward_lost_bytes_total" [] "Size of the logs that were removed before they were forwarded.";
+}
 
 /// Forwards logs until it is dropped, if there is a destination.
 pub async fn run(ctx: ContextRef, scope: Scope) {
@@ -34,6 +44,7 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
     let mut reader = Reader::new(files.clone(), ctx.paths.kubelet.join("log-offsets.json"));
     let receiver = destination.digest();
     (reader, ()) = blocking(reader, move |reader| reader.start_over_unless_for(&receiver)).await;
+    (reader, ()) = blocking(reader, Reader::follow_copies).await;
 
     let mut retired = ctx.log_history.changed.subscribe();
     let mut watch = Watch::new();
@@ -43,6 +54,7 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
         watch_logs(&mut watch, files);
         with_retired |= retired.borrow_and_update().has_changed();
         (reader, ()) = blocking(reader, move |reader| reader.scan(with_retired)).await;
+        let mut next_survey = Instant::now() + SURVEY_PERIOD;
         loop {
             if reader.is_dirty() && Instant::now() >= next_save {
                 (reader, ()) = blocking(reader, Reader::save).await;
@@ -50,12 +62,18 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
             }
             let batch;
             (reader, batch) = blocking(reader, Reader::next_batch).await;
+            report_loss(&ctx, reader.take_lost_bytes());
             if batch.is_empty() {
                 break;
             }
             let lines = encode::lines(&batch);
             let send = |part| destination.send(&scope, &ctx.config.node_name, &lines[part], ctx.now());
-            delivery.deliver(lines.len(), send).await;
+            let mut delivering = pin!(delivery.deliver(lines.len(), send));
+            while timeout_at(next_survey, &mut delivering).await.is_err() {
+                (reader, ()) = blocking(reader, Reader::survey).await;
+                report_loss(&ctx, reader.take_lost_bytes());
+                next_survey = Instant::now() + SURVEY_PERIOD;
+            }
             reader.commit(&batch);
         }
         with_retired = tokio::select! {
@@ -65,6 +83,19 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
         };
         sleep(GATHER).await;
     }
+}
+
+fn report_loss(ctx: &Context, bytes: u64) {
+    if bytes == 0 {
+        return;
+    }
+    LOST.with(&[]).add(bytes);
+
+    // The message has no figure, so that repetitions are counted in one Event.
+    let message =
+        "container logs were removed before they were forwarded: check the receiver and --log-history-max-size";
+    tracing::warn!(bytes, "{message}");
+    ctx.recorder.record(ObjectEvent::warning(crate::node::reference(&ctx.config.node_name), "LogsLost", message));
 }
 
 async fn blocking<T: Send + 'static>(
