@@ -9,6 +9,7 @@ mod bootstrap;
 mod controller_manager;
 mod damage;
 mod data_dir;
+mod disowned;
 mod dns;
 mod endpoint_reconciler;
 mod full_disk;
@@ -67,7 +68,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
             Some(reset) => run_node(skiff_recovery::reset(&config, reset)),
             None => Process::of_server(&config).record(|| run_node(until_lost(server::run(*config)))),
         },
-        Task::Agent(config) => Process::of_agent(&config).record(|| run_node(agent::run(*config))),
+        Task::Agent(config) => Process::of_agent(&config).record(|| run_node(disowned::run_agent(*config))),
         Task::Status(flags) => return small_runtime()?.block_on(skiff_status::run(flags)),
         Task::Host(command) => return Ok(skiff_host::run(command)),
         Task::Version(output) => help::print_version(output),

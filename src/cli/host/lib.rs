@@ -39,7 +39,9 @@ mod upgrade;
 
 use std::fmt::Display;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tokio::signal::unix::{SignalKind, signal};
@@ -50,7 +52,7 @@ use options::Options;
 pub use ownership::{note_older_files, stamp_lock};
 pub use quoting::quote;
 pub use server::ServerService;
-use skiff_config::host::HostCommand;
+use skiff_config::host::{HostCommand, Locations};
 
 /// Runs the command. Its error is the last line of the output, which a Plan shows in its status.
 pub fn run(command: HostCommand) -> ExitCode {
@@ -61,6 +63,12 @@ pub fn run(command: HostCommand) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Does what `skiff killall` does, for the node of this process, which must be about to exit. Blocks.
+pub fn kill_node(data_dir: PathBuf) -> Result<()> {
+    let target = killall::Target { services: Vec::new(), locations: vec![Locations::in_dir(data_dir)] };
+    target.stop(InitSystem::detect(), Duration::ZERO)
 }
 
 fn try_run(command: HostCommand) -> Result<()> {

@@ -158,7 +158,8 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                     if let Ok(node) = joined(config, &files, answer)
                         && is_disowned(config, &node.credentials, &error).await
                     {
-                        remove_offline_copy(config)?;
+                        let error = remove_offline_copy(config).err().unwrap_or(error);
+                        return Err(Disowned(error).into());
                     }
                     return Err(error);
                 }
@@ -245,7 +246,7 @@ pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCrede
     };
 
     if is_disowned(config, credentials, &error).await {
-        return Err(error);
+        return Err(Disowned(error).into());
     }
     tracing::warn!("cannot renew the join response: {error:#}");
     Ok(())
@@ -257,7 +258,7 @@ pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCrede
 async fn is_disowned(config: &AgentConfig, credentials: &AgentCredentials, error: &anyhow::Error) -> bool {
     let is_refused = error.downcast_ref::<Rejected>().is_some_and(|rejected| !rejected.0.is(Reason::BadRequest));
     let has_password = AgentFiles(config.data_dir.join("agent")).has_damaged_password().is_ok_and(|damaged| !damaged);
-    if !is_refused || !has_password {
+    if !is_refused || !has_password || !is_of_node(&credentials.kubelet, &config.node.name) {
         return false;
     }
 
@@ -265,6 +266,13 @@ async fn is_disowned(config: &AgentConfig, credentials: &AgentCredentials, error
     let user = User::named(&node_client(&config.node.name).common_name, &[]);
     let client = Client::new(credentials.backend.clone(), user, "skiff-agent");
     matches!(tokio::time::timeout(RESPONSE_TIMEOUT, client.find(&kind::NODE, "", &config.node.name)).await, Ok(Ok(_)))
+}
+
+/// The refusal of a mistyped --node-name says nothing about the name under which the pods run.
+fn is_of_node(certificate: &DynamicCertificate, node: &str) -> bool {
+    let chain = tls::certificates(&certificate.identity().certificate).ok();
+    let info = chain.and_then(|chain| x509::certificate_info(chain.first()?));
+    info.is_some_and(|info| info.common_name == node_client(node).common_name)
 }
 
 /// Never returns while the servers answer.
@@ -297,6 +305,18 @@ pub enum JoinError {
     Unreachable(Status),
     Final(anyhow::Error),
 }
+
+/// The cluster has deleted this node or given its name to another machine, so its containers must not run on.
+#[derive(Debug)]
+pub struct Disowned(anyhow::Error);
+
+impl std::fmt::Display for Disowned {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:#}", self.0)
+    }
+}
+
+impl std::error::Error for Disowned {}
 
 /// The answer of a verified server, as opposed to a failure of this machine.
 #[derive(Debug)]

@@ -5,6 +5,7 @@
 
 pub mod init;
 pub mod interrupted;
+pub mod leftovers;
 pub mod logind;
 pub mod periods;
 
