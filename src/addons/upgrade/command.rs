@@ -18,7 +18,7 @@ use skiff_base::fs::write_atomic;
 /// The shell's standard input is the lock, which a service that the command starts must not inherit.
 const RECORD: &str = r#"echo $$ >"$0/group"; ("$@") </dev/null >"$0/log" 2>&1; echo $? >"$0/exit""#;
 const LOCK_PERIOD: Duration = Duration::from_millis(250);
-/// For the command to remove its temporary files.
+/// The command gets this time to remove its temporary files.
 const END_GRACE: Duration = Duration::from_secs(2);
 const RESOLVE_LIMIT: Duration = Duration::from_secs(300);
 const MESSAGE_BYTES_MAX: usize = 1024;

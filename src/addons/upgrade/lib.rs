@@ -28,7 +28,7 @@ pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &Even
     start_with(scope, cache, client, recorder, command, &Options::default());
 }
 
-/// [`start`], with `options` that tell which servers are up. Otherwise only their Nodes do.
+/// Works as [`start`] does, but `options` tell which servers are up. Otherwise only their Nodes do.
 pub fn start_with(
     scope: &Scope,
     cache: &Arc<Cache>,

@@ -19,7 +19,7 @@ const UNIT_DIRS: [&str; 4] =
 /// A service of k3s or k0s.
 pub struct ForeignService {
     pub file: PathBuf,
-    /// With variables expanded as far as the files set them.
+    /// Variables are expanded as far as the files set them.
     pub arguments: Vec<String>,
     pub variables: Variables,
 }

@@ -44,7 +44,7 @@ impl ServerService {
         }
     }
 
-    /// `None` unless exactly one server is installed, and this user may read its settings.
+    /// Returns `None` unless exactly one server is installed, and this user may read its settings.
     pub fn command() -> Option<ServiceCommand> {
         let init = InitSystem::detect();
         let layout = Layout::chosen(&Options::of_process().ok()?, &Layout::default());
