@@ -349,7 +349,8 @@ fn remove_tables(names: &KernelNames, data_dir: &Path) {
     let programs: Vec<PathBuf> =
         embedded.chain(find_program("nft")).chain(bundled).filter(|nft| nft.is_file()).collect();
 
-    for (family, table) in [("ip", &names.table), ("ip6", &names.table), ("inet", &names.policy_table)] {
+    let (services, policies) = (&names.table, &names.policy_table);
+    for (family, table) in [("ip", services), ("ip6", services), ("inet", policies), ("bridge", policies)] {
         // It fails for a table that does not exist. A version that was not unpacked completely does not start.
         let delete =
             |nft: &PathBuf| Command::new(nft).args(["delete", "table", family, table]).stderr(Stdio::null()).status();

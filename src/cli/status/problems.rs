@@ -14,7 +14,7 @@ use skiff_ingress::node::{CANNOT_LISTEN, UNUSABLE_PORT};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::logs::forward::NOT_FORWARDED;
 use skiff_kubelet::node::host;
-use skiff_network::nft::UNFIT_HOST_NFT;
+use skiff_network::nft::{SOURCE_FILTER_FAILS, UNFIT_HOST_NFT};
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
 use skiff_store::Health;
@@ -216,7 +216,14 @@ fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
 /// What a node has found on its machine. The message has the remedy.
 pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
     // Pods run in spite of these. A condition with several problems has only the reason of the first.
-    let minor = [host::CGROUPS_MISSING, host::OPEN_FILES_LIMITED, NOT_FORWARDED, UNFIT_HOST_NFT, UNUSABLE_PORT];
+    let minor = [
+        host::CGROUPS_MISSING,
+        host::OPEN_FILES_LIMITED,
+        NOT_FORWARDED,
+        UNFIT_HOST_NFT,
+        UNUSABLE_PORT,
+        SOURCE_FILTER_FAILS,
+    ];
     // Any tenant can make the ingress try a port, which must not turn a warning into an error.
     let count = message.split(host::ALSO).filter(|part| !part.starts_with(CANNOT_LISTEN)).count();
     let is_minor = minor.contains(&reason) && count <= 1;

@@ -7,7 +7,7 @@ pub struct KernelNames {
     pub tunnels: LinkNames,
     /// Of Services, in the families `ip` and `ip6`.
     pub table: String,
-    /// Of NetworkPolicies, in the family `inet`.
+    /// The tables of NetworkPolicies have this name, in the families `inet` and `bridge`.
     pub policy_table: String,
 }
 

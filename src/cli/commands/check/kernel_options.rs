@@ -43,6 +43,7 @@ const FEATURES: &[Feature] = &[
          NFT_NAT NFT_MASQ NFT_NUMGEN NFT_REJECT NFT_FIB_IPV4",
     ),
     needed("NetworkPolicies", "IPV6 NF_TABLES_INET"),
+    needed("the filter against forged source addresses of pods", "NF_TABLES_BRIDGE"),
     needed("the default --flannel-backend", "VXLAN"),
     optional("Services with IPv6", "NF_TABLES_IPV6 NFT_FIB_IPV6"),
     optional("--flannel-backend wireguard-native", "WIREGUARD"),

@@ -31,6 +31,13 @@ pub enum IpamError {
 /// The addresses of each sandbox, by its ID.
 pub type Allocations = BTreeMap<String, Vec<IpAddr>>;
 
+/// One address of one interface of a sandbox.
+pub struct Lease {
+    pub sandbox: String,
+    pub ifname: String,
+    pub address: IpAddr,
+}
+
 /// Begins the owners that are no sandboxes, but test the firewall.
 pub const PROBE_PREFIX: &str = "probe-";
 /// Records the last allocation of each family.
@@ -118,11 +125,20 @@ impl Ipam {
     }
 }
 
-/// Needs no lock: a sandbox is connected after its file is complete, and disconnected before that is removed.
 pub fn allocations(dir: &Path) -> io::Result<Allocations> {
     let mut allocations = Allocations::new();
+    for Lease { sandbox, address, .. } in leases(dir)? {
+        allocations.entry(sandbox).or_default().push(address);
+    }
+    allocations.values_mut().for_each(|addresses| addresses.sort_unstable());
+    Ok(allocations)
+}
+
+/// Needs no lock: a sandbox is connected after its file is complete, and disconnected before that is removed.
+pub fn leases(dir: &Path) -> io::Result<Vec<Lease>> {
+    let mut leases = Vec::new();
     let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(allocations),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(leases),
         entries => entries?,
     };
 
@@ -133,13 +149,12 @@ pub fn allocations(dir: &Path) -> io::Result<Allocations> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             owner => owner?,
         };
-        let id = str::from_utf8(&owner).ok().and_then(|owner| Some(owner.split_once(' ')?.0));
-        if let Some(id) = id.filter(|id| id.is_ascii() && !id.starts_with(PROBE_PREFIX)) {
-            allocations.entry(id.to_owned()).or_default().push(address);
+        let owner = str::from_utf8(&owner).ok().and_then(|owner| owner.split_once(' '));
+        if let Some((id, ifname)) = owner.filter(|(id, _)| id.is_ascii() && !id.starts_with(PROBE_PREFIX)) {
+            leases.push(Lease { sandbox: id.to_owned(), ifname: ifname.to_owned(), address });
         }
     }
-    allocations.values_mut().for_each(|addresses| addresses.sort_unstable());
-    Ok(allocations)
+    Ok(leases)
 }
 
 fn number(ip: IpAddr) -> u128 {

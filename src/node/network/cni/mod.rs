@@ -8,6 +8,7 @@ pub mod config;
 pub mod install;
 mod ipam;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -16,8 +17,8 @@ use std::process::ExitCode;
 use ipnet::IpNet;
 
 use self::config::{Bandwidth, Env, Failure, Network, Request};
-use self::ipam::Ipam;
 pub(crate) use self::ipam::{Allocations, PROBE_PREFIX, allocations};
+use self::ipam::{Ipam, Lease};
 use super::netlink::{self, Links, here};
 use super::policy::gate::{self, StartingPod};
 use skiff_base::error::ErrorChain;
@@ -28,6 +29,14 @@ pub const PLUGIN: &str = "skiff-cni";
 const LOOPBACK: &str = "loopback";
 /// Maximum size of the configuration.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
+
+/// How a sandbox is connected to the bridge.
+#[derive(Default)]
+pub(crate) struct Attachment {
+    /// These are the names of the node's ends of its veth pairs.
+    pub ports: BTreeSet<String>,
+    pub ips: Vec<IpAddr>,
+}
 
 /// Runs the plugin if the program was started as one, by its name in `argv[0]`.
 pub fn run_if_named(argv0: &str) -> Option<ExitCode> {
@@ -156,6 +165,18 @@ pub fn egress_links(state_dir: &Path) -> std::io::Result<Vec<String>> {
         egress_link(&Env { command: String::new(), container_id, netns: PathBuf::new(), ifname, pod_uid: None })
     };
     Ok(allocations(state_dir)?.into_keys().map(name).collect())
+}
+
+/// Lists the sandboxes that have addresses. The ports of a sandbox that waits at the policy gate do not exist yet.
+pub(crate) fn attachments(state_dir: &Path) -> std::io::Result<Vec<Attachment>> {
+    let mut by_sandbox: BTreeMap<String, Attachment> = BTreeMap::new();
+    for Lease { sandbox, ifname, address } in ipam::leases(state_dir)? {
+        let attachment = by_sandbox.entry(sandbox.clone()).or_default();
+        let env = Env { command: String::new(), container_id: sandbox, netns: PathBuf::new(), ifname, pod_uid: None };
+        attachment.ports.insert(host_link(&env));
+        attachment.ips.push(address);
+    }
+    Ok(by_sandbox.into_values().collect())
 }
 
 /// Ensures that the node's bridge exists and has the gateway addresses.

@@ -65,6 +65,15 @@ pub fn icmpv6_type() -> Expression<'static> {
     header("icmpv6", "type")
 }
 
+pub(crate) fn hop_limit() -> Expression<'static> {
+    header("ip6", "hoplimit")
+}
+
+/// Returns the first EtherType of a frame, which is that of its VLAN tag if it has one.
+pub(crate) fn ether_type() -> Expression<'static> {
+    header("ether", "type")
+}
+
 /// The destination port of TCP, UDP and SCTP.
 pub fn destination_port() -> Expression<'static> {
     header("th", "dport")

@@ -19,7 +19,7 @@ use nftables::types::NfFamily;
 pub(crate) use self::program::run;
 pub use self::program::use_programs;
 pub(crate) use self::report::Reporter;
-pub use self::report::UNFIT_HOST_NFT;
+pub use self::report::{SOURCE_FILTER_FAILS, UNFIT_HOST_NFT};
 pub use self::table::{ApplyError, Rules, Table};
 pub use self::transaction::Transaction;
 

@@ -8,6 +8,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::problems::Problems;
 
 pub const UNFIT_HOST_NFT: &str = "UnfitHostNft";
+pub const SOURCE_FILTER_FAILS: &str = "SourceFilterFails";
 /// A single nft can fail for want of memory, and the next attempt repairs that.
 const GRACE: Duration = Duration::from_secs(8);
 /// The message goes into the Node, beside those of other problems.
@@ -30,6 +31,12 @@ impl Reporter {
     pub fn of_policies(problems: Problems) -> Self {
         let effect = "changes of NetworkPolicies are not enforced, and new pods wait";
         Self { problems, reason: "PolicyRulesFail", effect, failing_since: None }
+    }
+
+    pub fn of_source_filter(problems: Problems) -> Self {
+        let effect = "pods can get around NetworkPolicies with forged source addresses; the filter against that needs \
+                      a kernel with CONFIG_NF_TABLES_BRIDGE";
+        Self { problems, reason: SOURCE_FILTER_FAILS, effect, failing_since: None }
     }
 
     /// Takes the outcome of the latest attempt.

@@ -86,6 +86,7 @@ impl<R: Rules> Table<R> {
         match self.family {
             NfFamily::IP => "ip",
             NfFamily::IP6 => "ip6",
+            NfFamily::Bridge => "bridge",
             _ => "inet",
         }
     }
@@ -106,6 +107,16 @@ impl<R: Rules> Table<R> {
         let mut removal = Transaction::new(self.family, &self.name);
         removal.remove_table();
         run(removal).await
+    }
+
+    /// Removes a table whose family the kernel may lack. Such a kernel would refuse [`Self::remove`].
+    pub(crate) async fn remove_if_listed(&mut self) -> Result<(), ApplyError> {
+        self.last = None;
+        let listing = nft(&["list", "tables"], &[]).await?;
+        let line = format!("table {} {}", self.family_name(), self.name);
+        let is_listed = String::from_utf8_lossy(&listing.stdout).lines().any(|listed| listed == line);
+
+        if is_listed || !listing.status.success() { self.remove().await } else { Ok(()) }
     }
 
     pub fn is_current(&self) -> bool {

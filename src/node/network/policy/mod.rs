@@ -3,7 +3,7 @@
 //! [`model`] computes the allowed traffic, [`ruleset`] turns it into chains and sets, applied in one transaction. A
 //! cluster without policies has no table. Established connections survive policy changes; the rules stay when skiff
 //! stops. They hold for as long as a sandbox exists: see `sandboxes`. [`services`] judges the traffic to the
-//! node's own DNS server, ingress and relay.
+//! node's own DNS server, ingress and relay. `spoofing` keeps pods from forging their source addresses.
 
 mod blocks;
 pub mod gate;
@@ -14,6 +14,8 @@ mod reuse;
 pub mod ruleset;
 mod sandboxes;
 pub mod services;
+mod source_filter;
+mod spoofing;
 mod system_pod;
 mod tracker;
 
@@ -35,6 +37,8 @@ use self::reuse::{Forget, RemotePeers, WaitingPods};
 use self::ruleset::Ruleset;
 use self::sandboxes::Declared;
 use self::services::{API_SERVICE, Dns, Listener, Services, TRAEFIK_PORTS};
+use self::source_filter::SourceFilter;
+use self::spoofing::Protected;
 use self::tracker::Tracker;
 use crate::nft::{ApplyError, Reporter, Table, monitor};
 use crate::proxy::{ApiRelay, conntrack};
@@ -91,7 +95,7 @@ pub struct Sources {
 pub struct NodeServices {
     pub bridge: Option<String>,
     pub dns: Dns,
-    /// `None` until the ingress has read its routes.
+    /// The ports are `None` until the ingress has read its routes.
     pub ingress_ports: watch::Receiver<Option<BTreeSet<u16>>>,
     /// The `service-proxy-name` of the Services whose addresses the ingress serves.
     pub ingress_proxy_name: &'static str,
@@ -112,9 +116,10 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
 
 /// Removes the rules of an earlier process, on a node that enforces no policies.
 pub fn withdraw(scope: &Scope, table: String) {
-    scope.supervise_with("removal of network policies", ruleset::table(&table), |table| {
+    let tables = (ruleset::table(&table), spoofing::table(&table));
+    scope.supervise_with("removal of network policies", tables, |(policies, sources)| {
         Box::pin(async move {
-            while let Err(error) = table.remove().await {
+            while let Err(error) = policies.remove().await.and(sources.remove_if_listed().await) {
                 tracing::warn!(error = %ErrorChain(&error), "cannot remove the rules of network policies; retrying");
                 sleep(CHECK_INTERVAL).await;
             }
@@ -134,6 +139,7 @@ pub fn start_with_services(
     let enforcer = Enforcer {
         tracker: Tracker::open(&config),
         table: ruleset::table(&config.table),
+        source_filter: SourceFilter::new(&config),
         name: config.table.as_str().into(),
         node: config.node,
         server_predates_policies: config.server_predates_policies,
@@ -160,11 +166,12 @@ struct Enforcer {
     ingress: Option<Ingress>,
     reporter: Reporter,
     services: NodeServices,
-    /// Only while the rules may depend on the addresses of the ingress or of the servers.
+    /// The subscription exists only while the rules may depend on the addresses of the ingress or of the servers.
     addresses: Option<Subscription>,
     sources: Sources,
     name: Arc<str>,
     table: Table<Ruleset>,
+    source_filter: SourceFilter,
     tracker: Tracker,
     /// The namespaces in which a pod stays isolated until a server confirms that no policy selects it.
     to_confirm: BTreeSet<String>,
@@ -202,6 +209,7 @@ impl Enforcer {
             }
 
             let again = if is_applied { next_check } else { Instant::now() + RETRY };
+            let again = self.source_filter.retry_at().map_or(again, |retry| retry.min(again));
             tokio::select! {
                 // A waiting pod triggers a sync immediately.
                 Some(waiting) = requests.recv() => self.admit(waiting),
@@ -223,6 +231,7 @@ impl Enforcer {
             changes.take();
             if Instant::now() >= next_check {
                 self.table.check().await;
+                self.source_filter.check().await;
                 next_check = Instant::now() + CHECK_INTERVAL;
             }
         }
@@ -290,6 +299,7 @@ impl Enforcer {
         let egress = services::policies(&cluster, &model, &held);
         pods.hold(&mut model, held, &declared.pods);
         let listeners = self.judge_services(&own, &cluster, &mut model, &egress);
+        let protected = Protected::by_policies(&cluster, &model, &self.services.dns.cluster_cidrs);
 
         let subscribed = self.addresses.take();
         self.addresses = (ingress.is_some() || !egress.is_empty())
@@ -306,6 +316,8 @@ impl Enforcer {
             tracing::error!(error = %ErrorChain(&error), "cannot apply network policies; trying again");
             return false;
         }
+
+        self.source_filter.update(protected).await;
 
         // Without a table, there is no policy to get around.
         let forget: Forget = if self.is_open { |_| Ok(()) } else { conntrack::forget_addresses };

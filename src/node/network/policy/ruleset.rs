@@ -19,8 +19,8 @@ use super::ingress::SourceNat;
 use super::model::{Allowed, Direction, IsolatedPod, Model, Peers, Ports, Protocol};
 use super::services::Listener;
 use crate::nft::expr::{
-    address, concat, destination, destination_port, goto, goto_verdict, icmpv6_type, is, is_connection, jump, look_up,
-    meta, named, network, number, range, set, source, text,
+    address, concat, destination, destination_port, goto, goto_verdict, hop_limit, icmpv6_type, is, is_connection,
+    jump, look_up, meta, named, network, number, range, set, source, text,
 };
 use crate::nft::{Family, Rules, Table, Transaction};
 use skiff_base::hex::hex;
@@ -37,7 +37,9 @@ const INGRESS: &str = "ingress";
 const LOOPS: [&str; 2] = ["loops4", "loops6"];
 const PODS: [[&str; 2]; 2] = [["ingress4", "ingress6"], ["egress4", "egress6"]];
 const FILTER: i32 = 0;
-const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
+/// Neighbour discovery is sent with this hop limit, which every router lowers.
+const ON_LINK: u16 = 255;
+pub(super) const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 /// The base chain for the connections of the built-in ingress. It exists only while it has rules.
 const POSTROUTING: &str = "postrouting";
 /// Before the masquerading of the service proxy.
@@ -123,7 +125,7 @@ pub fn ruleset(table: &Arc<str>, model: &Model) -> Ruleset {
     of_node(table, model, None, &[])
 }
 
-/// Like [`ruleset`], for a node whose bridge and own services are known.
+/// Builds the ruleset of `model` for a node whose bridge and own services are known.
 pub(super) fn of_node(table: &Arc<str>, model: &Model, bridge: Option<&str>, listeners: &[Listener]) -> Ruleset {
     let mut content = Content { source_nats: model.source_nats.clone(), ..Content::default() };
     listeners.iter().for_each(|listener| content.guard(listener));
@@ -376,9 +378,12 @@ fn write_base<'a>(bridge: Option<&'a str>, to: &mut Transaction<'a>) {
     for (chain, hook) in [(FORWARD, NfHook::Forward), (INPUT, NfHook::Input)] {
         to.add_base_chain(chain, NfChainType::Filter, hook, FILTER);
         to.add_rule(chain, vec![is_connection(&["established", "related"]), Statement::Accept(None)]);
-        // IPv6 neighbour discovery on the bridge.
+        // IPv6 neighbour discovery on the bridge. A routed packet of these types could carry a pod's data anywhere.
         let discovery = set(["nd-neighbor-solicit", "nd-neighbor-advert"].map(text));
-        to.add_rule(chain, vec![is(icmpv6_type(), discovery), Statement::Accept(None)]);
+        to.add_rule(
+            chain,
+            vec![is(icmpv6_type(), discovery), is(hop_limit(), number(ON_LINK)), Statement::Accept(None)],
+        );
     }
 
     // Every pod also has a link-local address, even in a cluster without IPv6. No map knows whose such an address is.

@@ -52,10 +52,10 @@ fn the_table_without_policies_lets_everything_through() {
         add chain node
         add chain forward hook=forward policy=accept prio=0 type=filter
         add rule forward ct state established,related accept
-        add rule forward icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
+        add rule forward icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept
         add chain input hook=input policy=accept prio=0 type=filter
         add rule input ct state established,related accept
-        add rule input icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
+        add rule input icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept
         add rule input meta iifname skiff0 ip6 saddr fe80::/10 drop
         add rule forward meta iifname skiff0 ip6 saddr fe80::/10 drop
         add rule forward meta iifname skiff0 ip6 daddr fe80::/10 drop

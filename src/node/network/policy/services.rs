@@ -19,7 +19,7 @@ use skiff_object::view::{IntOrPercent, IpBlock, NetworkPolicy, Node, Pod, Policy
 /// The namespace and the name of the Service of the API.
 pub const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
-/// With the names that CoreDNS's pod gives to port 53.
+/// CoreDNS's pod gives these names to port 53.
 const DNS_PORTS: [(Protocol, &str); 2] = [(Protocol::Udp, "dns"), (Protocol::Tcp, "dns-tcp")];
 /// The usual ports of the ingress, each with the number and the name that it has in Traefik's pod.
 pub const TRAEFIK_PORTS: [(u16, u16, &str); 2] = [(80, 8000, "web"), (443, 8443, "websecure")];
@@ -27,7 +27,7 @@ pub const TRAEFIK_PORTS: [(u16, u16, &str); 2] = [(80, 8000, "web"), (443, 8443,
 /// The built-in DNS server.
 #[derive(Clone, Debug, Default)]
 pub struct Dns {
-    /// Empty if it is disabled.
+    /// The list is empty if the server is disabled.
     pub ips: Vec<IpAddr>,
     pub cluster_cidrs: Vec<IpNet>,
 }
@@ -47,7 +47,7 @@ pub(super) struct Services<'a> {
 /// A port of this node, with the verdicts that come before the rules of the pods' policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Listener {
-    /// Unset for every address of the node.
+    /// Without an address, the verdicts hold for every address of the node.
     pub ip: Option<IpAddr>,
     pub protocol: Protocol,
     pub port: u16,
@@ -59,7 +59,7 @@ pub(super) struct Listener {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Blocked {
     pub dns: bool,
-    /// From any of the servers.
+    /// The policies keep the pod from at least one of the servers.
     pub api: bool,
 }
 
@@ -130,7 +130,7 @@ impl Dns {
 }
 
 impl Services<'_> {
-    /// Empty if no pod of `model` is isolated for egress.
+    /// Returns no listeners if no pod of `model` is isolated for egress.
     pub fn listeners(&self, model: &Model, policies: &Policies) -> Vec<Listener> {
         if model.pods.iter().all(|pod| pod.direction != Direction::Egress) {
             return Vec::new();
@@ -147,8 +147,12 @@ impl Services<'_> {
 
         if let Some(port) = self.relay_port {
             let servers = api_servers(self.own);
-            let (allowed, refused) =
+            let (allowed, mut refused) =
                 clients(model, policies, |policy| servers.iter().any(|server| allows_server(policy, *server)));
+            // On a server, the port is the API's own, which a rule may also allow by another address of the node.
+            if servers.iter().any(|(_, of_api)| *of_api == port) {
+                refused.clear();
+            }
             listeners.push(Listener { ip: None, protocol: Protocol::Tcp, port, allowed, refused });
         }
 

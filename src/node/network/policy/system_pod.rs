@@ -13,7 +13,7 @@ const TRAEFIK_LABELS: [(&str, &str); 2] =
 
 pub struct SystemPod {
     labels: StringMap,
-    /// `None` while the namespace is not known.
+    /// This is `None` while the namespace is not known.
     namespace_labels: Option<StringMap>,
 }
 

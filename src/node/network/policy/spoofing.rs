@@ -1,0 +1,220 @@
+//! The rules that keep a pod from forging the source address by which policies know it. Pure.
+//!
+//! They are in a table of the family `bridge`, because only that family sees the port at which a frame has arrived.
+//! A pod that is isolated for egress may send only with its own addresses. Any other pod may route for others, so it is
+//! kept only from the addresses of other pods. A port that the table does not know is not filtered.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use nftables::expr::{Expression, MetaKey};
+use nftables::schema::SetType;
+use nftables::stmt::Statement;
+use nftables::types::{NfChainType, NfFamily, NfHook};
+
+use super::model::{self, Direction, Model};
+use super::ruleset::LINK_LOCAL;
+use crate::cni::Attachment;
+use crate::nft::expr::{
+    address, concat, ether_type, icmpv6_type, is, is_not, meta, named, network, number, set, source, text,
+};
+use crate::nft::{Family, Rules, Table, Transaction};
+use skiff_client::{ObjectView, Snapshot};
+use skiff_object::view::NetworkPolicy;
+
+const PREROUTING: &str = "prerouting";
+/// The chain runs before br_netfilter passes a packet to conntrack and to the policies.
+const PRIORITY: i32 = -300;
+const PORTS: &str = "ports";
+const PINNED: &str = "pinned";
+const OWN_IPV4: &str = "own4";
+const OWN_IPV6: &str = "own6";
+const ARP: u16 = 0x0806;
+/// These are the EtherTypes of 802.1Q and 802.1ad.
+const VLAN_TAGS: [u16; 2] = [0x8100, 0x88a8];
+/// IPv6 sends these messages from a link-local address, or from none: the multicast listener's report and its end, the
+/// neighbour solicitation and advertisement, and the report of MLDv2.
+const LINK_MESSAGES: [u16; 5] = [131, 132, 135, 136, 143];
+
+/// The desired content of the table.
+#[derive(Clone, Debug)]
+pub struct SourceRules {
+    table: Arc<str>,
+    /// No pod may use an address of these networks, except its own.
+    reserved: Vec<IpNet>,
+    content: Content,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Content {
+    ports: BTreeSet<String>,
+    /// These ports may use no other address than their own.
+    pinned: BTreeSet<String>,
+    own: BTreeSet<(String, IpAddr)>,
+}
+
+/// What the rules have to protect.
+pub struct Protected {
+    /// These are the addresses of the pods that are isolated for egress.
+    isolated: BTreeSet<IpAddr>,
+    reserved: Vec<IpNet>,
+}
+
+impl Protected {
+    /// Returns `None` if there is no policy to get around. `cluster` contains the policies of all nodes, because a
+    /// forged packet may go to any node.
+    pub fn by_policies(cluster: &Snapshot, model: &Model, cluster_cidrs: &[IpNet]) -> Option<Self> {
+        let policies = cluster.list::<NetworkPolicy>("");
+        if policies.is_empty() && model.pods.is_empty() {
+            return None;
+        }
+
+        let isolated = model.pods.iter().filter(|pod| pod.direction == Direction::Egress);
+        Some(Self {
+            isolated: isolated.flat_map(|pod| pod.ips.iter().copied()).collect(),
+            reserved: if policies.iter().any(admits_by_source) { cluster_cidrs.to_vec() } else { Vec::new() },
+        })
+    }
+}
+
+fn admits_by_source(policy: &ObjectView<NetworkPolicy>) -> bool {
+    model::has_direction(policy, Direction::Ingress) && policy.spec.ingress.iter().any(|rule| !rule.peers.is_empty())
+}
+
+/// Returns the table of this name in the kernel.
+pub fn table(name: &str) -> Table<SourceRules> {
+    Table::new(NfFamily::Bridge, name, PREROUTING)
+}
+
+impl SourceRules {
+    pub fn new(table: &Arc<str>, protected: Protected, sandboxes: &[Attachment]) -> Self {
+        let mut content = Content::default();
+        for Attachment { ports, ips } in sandboxes {
+            content.ports.extend(ports.iter().cloned());
+            if ips.iter().any(|ip| protected.isolated.contains(ip)) {
+                content.pinned.extend(ports.iter().cloned());
+            }
+            // A pod with several interfaces answers through the first that has a route, from any of its addresses.
+            content.own.extend(ports.iter().flat_map(|port| ips.iter().map(|ip| (port.clone(), *ip))));
+        }
+        Self { table: table.clone(), reserved: protected.reserved, content }
+    }
+
+    fn rules(&self) -> Vec<Vec<Statement<'static>>> {
+        let port = || meta(MetaKey::Iifname);
+        let mut rules = vec![vec![is_not(port(), named(PORTS)), Statement::Accept(None)]];
+
+        // br_netfilter keeps tagged frames from the policies, and the receiving pod takes VLAN 0 for no VLAN.
+        rules.extend(VLAN_TAGS.map(|tag| vec![is(ether_type(), number(tag)), Statement::Drop(None)]));
+
+        for family in Family::ALL {
+            rules.push(vec![is(concat(vec![port(), source(family)]), named(own_set(family))), Statement::Accept(None)]);
+        }
+        for cidr in &self.reserved {
+            rules.push(vec![is(source(Family::of_network(cidr)), network(*cidr)), Statement::Drop(None)]);
+        }
+        rules.push(vec![is_not(port(), named(PINNED)), Statement::Accept(None)]);
+
+        rules.push(vec![is(ether_type(), number(ARP)), Statement::Accept(None)]);
+        for sender in [network(LINK_LOCAL), address(Ipv6Addr::UNSPECIFIED.into())] {
+            let is_link_message = is(icmpv6_type(), set(LINK_MESSAGES.map(number)));
+            rules.push(vec![is(source(Family::V6), sender), is_link_message, Statement::Accept(None)]);
+        }
+        rules.push(vec![Statement::Drop(None)]);
+        rules
+    }
+}
+
+fn own_set(family: Family) -> &'static str {
+    match family {
+        Family::V4 => OWN_IPV4,
+        Family::V6 => OWN_IPV6,
+    }
+}
+
+impl Content {
+    /// Returns the name of each set, with its elements that `other` does not have.
+    fn without(&self, other: &Self) -> [(&'static str, Vec<Expression<'static>>); 4] {
+        let name = |port: &String| text(port.clone());
+        let own = |family| {
+            let pairs = self.own.difference(&other.own).filter(|(_, ip)| Family::of(*ip) == family);
+            (own_set(family), pairs.map(|(port, ip)| concat(vec![name(port), address(*ip)])).collect())
+        };
+        [
+            (PORTS, self.ports.difference(&other.ports).map(name).collect()),
+            (PINNED, self.pinned.difference(&other.pinned).map(name).collect()),
+            own(Family::V4),
+            own(Family::V6),
+        ]
+    }
+}
+
+impl Rules for SourceRules {
+    fn replacement(&self) -> Transaction<'_> {
+        let mut to = Transaction::new(NfFamily::Bridge, &self.table);
+        to.replace_table();
+        to.add_set(PORTS, &[SetType::Ifname]);
+        to.add_set(PINNED, &[SetType::Ifname]);
+        to.add_set(OWN_IPV4, &[SetType::Ifname, SetType::Ipv4Addr]);
+        to.add_set(OWN_IPV6, &[SetType::Ifname, SetType::Ipv6Addr]);
+        for (set, elements) in self.content.without(&Content::default()) {
+            to.add_elements(set, elements);
+        }
+
+        to.add_base_chain(PREROUTING, NfChainType::Filter, NfHook::Prerouting, PRIORITY);
+        for rule in self.rules() {
+            to.add_rule(PREROUTING, rule);
+        }
+        to
+    }
+
+    fn difference<'a>(&'a self, old: &'a Self) -> Transaction<'a> {
+        if self.reserved != old.reserved {
+            return self.replacement();
+        }
+
+        let mut to = Transaction::new(NfFamily::Bridge, &self.table);
+        for (set, elements) in old.content.without(&self.content) {
+            to.delete_elements(set, elements);
+        }
+        for (set, elements) in self.content.without(&old.content) {
+            to.add_elements(set, elements);
+        }
+        to
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+    use crate::nft::testing::written;
+
+    fn rules(sandboxes: &[(&str, &str)], isolated: &str) -> SourceRules {
+        let attach = |(port, ip): &(&str, &str)| Attachment {
+            ports: [(*port).to_owned()].into(),
+            ips: vec![ip.parse().unwrap()],
+        };
+        let protected = Protected { isolated: [isolated.parse().unwrap()].into(), reserved: Vec::new() };
+        SourceRules::new(&"t".into(), protected, &sandboxes.iter().map(attach).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn the_pin_follows_an_address_to_its_next_sandbox() {
+        let before = rules(&[("old", "10.42.0.2"), ("router", "10.42.0.3")], "10.42.0.2");
+        let after = rules(&[("new", "10.42.0.2"), ("router", "10.42.0.3")], "10.42.0.2");
+        expect![[r#"
+            delete element ports { old }
+            delete element pinned { old }
+            delete element own4 { old . 10.42.0.2 }
+            add element ports { new }
+            add element pinned { new }
+            add element own4 { new . 10.42.0.2 }
+        "#]]
+        .assert_eq(&written(&after.difference(&before)));
+        assert!(after.difference(&after).is_empty());
+    }
+}
