@@ -24,14 +24,27 @@ struct Answers {
 #[derive(Default)]
 pub struct OtherUser {
     answers: Option<Answers>,
-    /// Those of the last conflict in which this machine did not have the address.
+    /// These are the answers of the last conflict in which this machine did not have the address.
     owner: Option<Answers>,
 }
 
 impl OtherUser {
     pub fn note(&mut self, mac: Mac, now: Duration) {
+        // Two answers with a long silence between them, as around a pause of this process, show nothing that lasts.
+        if self.conflict().is_none() {
+            self.forget_old_answers(now);
+        }
         // A machine with two interfaces answers from both, which must not change the report each time.
         self.answers.get_or_insert(Answers { mac, first: now, last: now }).last = now;
+    }
+
+    /// Attributes the answers so far to a member of the cluster that claims the address.
+    ///
+    /// The hardware address cannot tell, because a member may answer from another interface than that of its heartbeats.
+    pub fn attribute_to_member(&mut self) {
+        if let Some(answers) = &mut self.answers {
+            answers.first = answers.last;
+        }
     }
 
     /// Leaves the address to the machine that answers.

@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_100);
 const SKEW_MAX: Duration = Duration::from_millis(400);
 /// Announcements after a takeover, one with each renewal. They outlast the address on the previous holder.
 const ANNOUNCEMENTS: u8 = 6;
-/// They fit into [`TIMEOUT`]. RFC 5227 sends fewer over a longer time, which would delay every start.
+/// The probes fit into [`TIMEOUT`]. RFC 5227 sends fewer over a longer time, which would delay every start.
 const PROBES: u32 = 5;
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The time for a new holder's kernel to answer the probe of the former holder.
@@ -54,7 +54,7 @@ pub enum Action {
 /// The machines of the cluster by their IDs, as this machine knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers {
-    /// `None` if this machine cannot know them. Every sender then counts as a member.
+    /// The set is `None` if this machine cannot know the members. Every sender then counts as a member.
     pub members: Option<BTreeSet<u64>>,
     /// The Ready nodes. Unless this machine is among them, it seizes nothing.
     pub ready: BTreeSet<u64>,
@@ -120,6 +120,9 @@ impl Election {
                 address.claimant = Some(sender);
             }
             let is_member = members.is_none() || address.claimant == Some(sender);
+            if is_member {
+                address.other.attribute_to_member();
+            }
             // Two nodes may each take the other for failed. The address then stays with the first that has seized it.
             let seizes = is_member && is_unready && claim == Claim::Held;
 

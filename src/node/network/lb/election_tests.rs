@@ -3,7 +3,7 @@
 use super::*;
 
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 200));
-/// No member of the cluster.
+/// This machine is no member of the cluster.
 const STRANGER: u64 = 99;
 
 #[derive(Default)]
@@ -276,4 +276,28 @@ fn a_cut_off_holder_yields_to_a_node_that_it_has_never_heard_of() {
     lan.machines[1].peers = Peers { members: Some([1, 5].into()), ready: [5].into() };
     lan.run(6_000);
     assert!((0..100).all(|_| lan.run(100) == [5]));
+}
+
+#[test]
+fn the_answers_of_a_member_are_no_conflict_while_it_claims_the_address() {
+    let mut lan = Lan::default();
+    lan.join(1, false);
+    lan.machines[0].peers.ready = [1].into();
+    assert_eq!(lan.run(2_000), [1]);
+
+    lan.kernels.insert(4, Duration::MAX);
+    lan.send(4, vec![(IP, Action::Announce)]);
+    assert_eq!((lan.run_with_claims(4, Claim::Held), lan.conflicts()), (vec![1], vec![]));
+
+    lan.run(8_000);
+    assert_eq!(lan.conflicts(), [mac(4)], "an address that outlasts the heartbeats is another program's");
+}
+
+#[test]
+fn two_answers_around_a_pause_of_the_holder_are_no_conflict() {
+    let mut lan = Lan::new();
+    lan.send(4, vec![(IP, Action::Announce)]);
+    lan.now += Duration::from_secs(7);
+    lan.send(4, vec![(IP, Action::Announce)]);
+    assert_eq!(lan.conflicts(), []);
 }

@@ -17,7 +17,7 @@ const ICMPV6: u8 = 58;
 const HOP_LIMIT: u8 = 255;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
-/// ARP for Ethernet and IPv4. The operation follows.
+/// An ARP packet for Ethernet and IPv4 begins with these bytes. The operation follows.
 const ARP_FORMAT: &[u8] = &[0, 1, 8, 0, 6, 4];
 const BROADCAST: [u8; 6] = [0xff; 6];
 const HEADER_BYTES: usize = 14;

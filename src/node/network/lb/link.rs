@@ -18,7 +18,7 @@ use crate::netlink::{Mac, OwnAddress};
 use skiff_object::view::servicelb::Obstacle;
 
 const FRAME_BYTES_MAX: usize = 1_514;
-/// More than the buffer of a socket holds.
+/// This is more than the buffer of a socket holds.
 const QUEUED_FRAMES_MAX: usize = 65_536;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

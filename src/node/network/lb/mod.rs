@@ -56,7 +56,7 @@ enum AnnounceError {
     Netlink(#[from] NetlinkError),
 }
 
-/// As [`start_among`], for a machine that does not know its cluster.
+/// Does what [`start_among`] does, for a machine that does not know its cluster.
 pub fn start(scope: &Scope, node: &str, wanted: watch::Receiver<BTreeSet<IpAddr>>, on_stop: OnStop) {
     start_among(scope, node, wanted, watch::channel(Peers::default()).1, on_stop);
 }
@@ -150,7 +150,7 @@ impl Candidate {
 
 struct Announcer {
     id: u64,
-    /// By the index of their interface.
+    /// Each socket is listed by its protocol and the index of its interface.
     sockets: BTreeMap<(Protocol, u32), PacketSocket>,
     election: Election,
     /// The interface of each address in the election.
@@ -216,7 +216,7 @@ impl Announcer {
         }
     }
 
-    /// Needs a socket.
+    /// Waits for a frame. There must be at least one socket.
     async fn readable(&self) {
         select_all(self.sockets.values().map(|socket| Box::pin(socket.readable()))).await;
     }
