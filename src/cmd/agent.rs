@@ -162,6 +162,7 @@ async fn start(
         components: joined.components,
         control_plane: false,
         holds_addresses: true,
+        is_removed: tokio::sync::watch::channel(false).1,
         serving: joined.credentials.serving,
         to_kubelets: skiff_security::tls::client_config_as(&joined.server_ca, joined.credentials.kubelet.clone())?,
         shown: Some(joined.credentials.kubelet),

@@ -51,6 +51,8 @@ pub struct Setup {
     pub control_plane: bool,
     /// Whether it is a candidate for the addresses of load balancers. In a restore drill, they belong to the original.
     pub holds_addresses: bool,
+    /// A server that was removed from its cluster gives those addresses up.
+    pub is_removed: watch::Receiver<bool>,
     /// Serving certificate of the kubelet, and the CA of its clients.
     pub serving: Arc<DynamicCertificate>,
     /// Client certificate of the kubelet; `None` if the API server runs in this process.
@@ -142,7 +144,8 @@ impl Setup {
             Some(plan.problems.clone()),
         );
         if self.holds_addresses {
-            skiff_network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
+            let name = self.node.name.clone();
+            skiff_network::lb::services::start_unless_removed(scope, self.cache.clone(), name, self.is_removed.clone());
         }
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {

@@ -114,6 +114,47 @@ async fn until_healthy_is(expected: bool, store: &Store) {
     }
 }
 
+/// Tells whether this server has to leave the addresses of Services to the cluster that has removed it.
+///
+/// The virtual IP does not need this, because a removed server has no leader.
+pub fn watch_removal(scope: &Scope, server: &Server) -> watch::Receiver<bool> {
+    let is_refused = server.peer_client.watch_removal();
+    let (is_removed, receiver) = watch::channel(*is_refused.borrow());
+    let state = (is_refused, server.api.store.clone(), is_removed);
+    scope.supervise_with("addresses of a removed server", state, |(is_refused, store, is_removed)| {
+        Box::pin(follow_removal(is_refused, store, is_removed))
+    });
+    receiver
+}
+
+async fn follow_removal(is_refused: &mut watch::Receiver<bool>, store: &Store, is_removed: &watch::Sender<bool>) {
+    loop {
+        let is_now_refused = *is_refused.borrow_and_update();
+        if !is_now_refused {
+            is_removed.send_replace(false);
+        }
+        // During an election, the members of a working cluster are refused too, by a server that was reset beside them.
+        tokio::select! {
+            () = store.until_quorum_is(false), if is_now_refused && !*is_removed.borrow() => {
+                is_removed.send_replace(true);
+            }
+            Ok(()) = is_refused.changed() => (),
+            else => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns this server's port for as long as its own pods have to use it instead of `--advertise-address`.
+pub fn api_shortcut(scope: &Scope, config: &ServerConfig) -> watch::Receiver<Option<u16>> {
+    let is_foreign = config.has_fixed_address && !config.node.ips.contains(&config.advertise_address);
+    let listens_on_node = config.bind_address.is_unspecified() || config.node.ips.first() == Some(&config.bind_address);
+    if is_foreign && listens_on_node {
+        skiff_tunnel::start_shortcut(scope, SocketAddr::new(config.advertise_address, config.port))
+    } else {
+        watch::channel(None).1
+    }
+}
+
 /// When the machine's address changes, puts the new one into the serving certificate and advertises it. Configured
 /// addresses are constant.
 pub fn follow(scope: &Scope, config: &ServerConfig, pki: Arc<Pki>, peers: PeerClient, clock: ClockRef) {

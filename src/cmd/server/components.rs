@@ -115,6 +115,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         components: config.components.clone(),
         control_plane: true,
         holds_addresses: !server.is_drill,
+        is_removed: server_addresses::watch_removal(scope, server),
         serving,
         shown: None,
         to_kubelets: skiff_security::tls::client_config_as(pki.server_ca.pem(), pki.kubelet_client.current().clone())?,
@@ -130,7 +131,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
             node: config.node.name.clone(),
             repositories: server.repositories.clone(),
         }),
-        api_relay: tokio::sync::watch::channel(None).1,
+        api_relay: server_addresses::api_shortcut(scope, config),
         ips: addresses::follow(scope, &config.node, &config.network.cluster_cidrs),
     };
     Ok(setup.start(scope))

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use agent::{Agent, Resolve};
 pub use pool::ServerPool;
-pub use relay::start_relay;
+pub use relay::{start_relay, start_shortcut};
 pub use sessions::{Session, Sessions};
 pub use stream::{Connection, body_of, bytes_of, connection, forward, outgoing, writer};
 

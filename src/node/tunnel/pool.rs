@@ -111,6 +111,12 @@ impl ServerPool {
         self.known.load().1.iter().any(|server| server.is_up.load(Ordering::Relaxed))
     }
 
+    /// Returns whether there is a session with a server at its advertised address.
+    pub(super) fn has_advertised_session(&self) -> bool {
+        let (advertised, servers) = &**self.known.load();
+        servers.iter().any(|server| server.is_up.load(Ordering::Relaxed) && advertised.contains(&server.endpoint))
+    }
+
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

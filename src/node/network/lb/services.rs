@@ -30,6 +30,11 @@ const DELETED_NODES_MAX: usize = 256;
 
 /// Runs until the scope stops.
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) {
+    start_unless_removed(scope, cache, node, watch::channel(false).1);
+}
+
+/// Runs until the scope stops. The node is no candidate while `is_removed`, whatever its frozen cache says.
+pub fn start_unless_removed(scope: &Scope, cache: Arc<Cache>, node: String, is_removed: watch::Receiver<bool>) {
     let (wanted, receiver) = watch::channel(BTreeSet::new());
     let peers = watch::Sender::new(Peers::default());
     let obstacles = super::start_among(scope, &node, receiver, peers.subscribe(), OnStop::Keep);
@@ -40,7 +45,7 @@ pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) {
         |(cache, node, found)| Box::pin(report(cache, node, found)),
     );
     scope.supervise("load balancer addresses", move || {
-        follow(cache.clone(), node.clone(), wanted.clone(), peers.clone())
+        follow(cache.clone(), node.clone(), wanted.clone(), peers.clone(), is_removed.clone())
     });
 }
 
@@ -49,16 +54,19 @@ async fn follow(
     node: String,
     wanted: watch::Sender<BTreeSet<IpAddr>>,
     peers: watch::Sender<Peers>,
+    mut is_removed: watch::Receiver<bool>,
 ) -> Result<(), Infallible> {
     let mut changes = cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &NODE]);
     cache.synced().await;
     let mut was_offline = false;
+    let mut was_removed = false;
     let mut deleted = VecDeque::new();
     loop {
         // No change announces that the servers are gone.
         let is_candidate = !wanted.borrow().is_empty();
         let changed = tokio::select! {
             changed = changes.next() => changed,
+            Ok(()) = is_removed.changed() => Vec::new(),
             () = tokio::time::sleep(LINK_CHECK_PERIOD), if is_candidate => Vec::new(),
         };
         for (key, _) in changed.iter().filter(|(key, change)| NODE.is(key.resource()) && change.after.is_none()) {
@@ -70,8 +78,10 @@ async fn follow(
         let mut is_ready_stale = std::mem::replace(&mut was_offline, is_offline) != is_offline
             || changed.iter().any(|(key, _)| NODE.is(key.resource()));
 
-        if changed.iter().any(|(key, _)| !NODE.is(key.resource()) || key.name() == node) {
-            let ips = addresses(&cache.snapshot(), &node);
+        let is_out = *is_removed.borrow_and_update();
+        let has_membership_changed = std::mem::replace(&mut was_removed, is_out) != is_out;
+        if has_membership_changed || changed.iter().any(|(key, _)| !NODE.is(key.resource()) || key.name() == node) {
+            let ips = if is_out { BTreeSet::new() } else { addresses(&cache.snapshot(), &node) };
             is_ready_stale |= wanted.send_if_modified(|known| std::mem::replace(known, ips) != *known);
         }
         if is_ready_stale && !wanted.borrow().is_empty() {
