@@ -25,7 +25,7 @@ use skiff_network::netlink::survey::Survey;
 const REMEMBERED: &str = "iface-addresses";
 /// A provisional address that has lasted this long is remembered too. DHCP is no longer expected to be late then.
 const SETTLING: Duration = Duration::from_secs(120);
-/// Addresses for documentation, to which only default routes lead.
+/// These addresses are reserved for documentation, so only default routes lead to them.
 const INTERNET: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
@@ -34,7 +34,7 @@ const INTERNET: [IpAddr; 2] =
 pub(crate) struct Hints {
     /// The part of the data directory for this role.
     dir: Option<PathBuf>,
-    /// `--server`, if it is an IP address.
+    /// This is the value of `--server`, if that is an IP address.
     server: Option<IpAddr>,
     has_joined: bool,
 }
@@ -48,7 +48,7 @@ impl Hints {
         }
     }
 
-    /// As [`detect`], for a node that may have run before.
+    /// Does what [`detect`] does, for a node that may have run before.
     pub(crate) fn detect(&self, iface: Option<&str>) -> Option<Vec<IpAddr>> {
         // The node then follows its addresses, and that task reports the error.
         let survey = Survey::take_blocking().ok()?;
@@ -150,7 +150,7 @@ struct Keeper {
     dir: PathBuf,
     changes: watch::Receiver<u64>,
     current: Vec<IpAddr>,
-    /// When the current addresses have lasted for [`SETTLING`].
+    /// At this time, the current addresses have lasted for [`SETTLING`].
     settled: Instant,
 }
 
@@ -176,7 +176,7 @@ impl Keeper {
         }
     }
 
-    /// What the file should have.
+    /// The file should have this content.
     fn lines(&mut self, survey: Survey) -> Vec<String> {
         if let Some(iface) = &self.iface {
             let found = choice::of_interface(&survey, iface, &self.current);

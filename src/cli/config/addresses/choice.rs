@@ -43,7 +43,7 @@ pub enum Basis {
     Server,
     /// Its interface has a default route, and is no tunnel.
     Uplink,
-    /// As `Remembered`, but without a carrier.
+    /// It is remembered, but its interface has no carrier.
     Unplugged(usize),
     Guess,
 }
@@ -65,7 +65,7 @@ impl Choice<'_> {
     }
 }
 
-/// At most one address of each family, IPv4 first. `current` are those that the node has now.
+/// Chooses at most one address of each family, IPv4 first. `current` are the addresses that the node has now.
 pub fn choose<'a>(situation: &'a Situation, memory: &[Remembered], current: &[IpAddr]) -> Vec<Choice<'a>> {
     let is_known = |ip: IpAddr| current.contains(&ip) || memory.iter().any(|it| it.ip == ip);
     let usable = situation.survey.addresses.iter().filter(|it| it.is_up && !it.network.addr().is_loopback());
@@ -98,7 +98,7 @@ pub fn choose<'a>(situation: &'a Situation, memory: &[Remembered], current: &[Ip
     chosen
 }
 
-/// As [`choose`], for `--flannel-iface`.
+/// Does what [`choose`] does, for `--flannel-iface`.
 pub fn of_interface(survey: &Survey, name: &str, current: &[IpAddr]) -> Vec<IpAddr> {
     let is_current = |address: &LocalAddress| current.contains(&address.network.addr());
     let best = |is_ipv4: bool| {
@@ -144,7 +144,7 @@ pub fn remember(memory: &mut Vec<Remembered>, choice: &Choice<'_>) {
 }
 
 impl Situation {
-    /// `None` if the address is no candidate.
+    /// Returns `None` if the address is no candidate.
     fn basis(&self, address: &LocalAddress, memory: &[Remembered]) -> Option<Basis> {
         let ip = address.network.addr();
         let is_source = self.to_internet.contains(&ip);

@@ -3,7 +3,7 @@
 use super::*;
 
 const LAN: &str = "eth0 192.0.2.5/24 via=192.0.2.1";
-/// The same while a VPN has replaced the default route.
+/// This is the same interface while a VPN has replaced the default route.
 const BARE_LAN: &str = "eth0 192.0.2.5/24";
 
 /// Each line has an interface, an address and marks. The marks `internet` and `server` name the kernel's sources.

@@ -49,7 +49,7 @@ impl Links {
         Ok(self.address_messages().await?.iter().filter_map(OwnAddress::of).collect())
     }
 
-    /// Global addresses except floating ones. Those that will not last come after the others.
+    /// Returns the global addresses except floating ones. Addresses that will not last come after the others.
     pub async fn own_addresses(&self) -> Result<Vec<OwnAddress>, NetlinkError> {
         let mut messages = self.address_messages().await?;
         messages.sort_by_key(AddressState::of);

@@ -14,9 +14,9 @@ use super::{Links, NetlinkError, OwnAddress, here, on_thread, with_netlink};
 
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// In the kernel's order, without floating addresses.
+    /// The addresses are in the kernel's order. Floating addresses are left out.
     pub addresses: Vec<LocalAddress>,
-    /// Those of the main table that have a next hop.
+    /// These are the default routes of the main table that have a next hop.
     pub default_routes: Vec<DefaultRoute>,
 }
 
@@ -42,7 +42,7 @@ pub enum AddressState {
     Deprecated,
     /// Duplicate address detection has not ended.
     Tentative,
-    /// For the privacy of outgoing connections; it is replaced every day (RFC 8981).
+    /// It serves the privacy of outgoing connections, and is replaced every day (RFC 8981).
     Temporary,
     /// Another machine has it.
     Duplicate,
@@ -52,7 +52,7 @@ pub enum AddressState {
 pub struct DefaultRoute {
     pub is_ipv4: bool,
     pub link: u32,
-    /// `None` if the next hop is of the other family.
+    /// This is `None` if the next hop is of the other family.
     pub gateway: Option<IpAddr>,
     pub preferred_source: Option<IpAddr>,
     pub metric: u32,
@@ -63,7 +63,7 @@ impl Survey {
         with_netlink(read).await
     }
 
-    /// As [`Survey::take`], with or without a runtime on the calling thread.
+    /// Does what [`Survey::take`] does, with or without a runtime on the calling thread.
     pub fn take_blocking() -> Result<Self, NetlinkError> {
         on_thread(|| here(read))
     }
@@ -137,7 +137,7 @@ fn local_address(message: &AddressMessage, flags: &BTreeMap<String, InterfaceFla
     })
 }
 
-/// One for each next hop.
+/// Returns one route for each next hop.
 fn default_routes_in(message: &RouteMessage) -> Vec<DefaultRoute> {
     let header = &message.header;
     let is_main = header.table == RouteHeader::RT_TABLE_MAIN && header.kind == RouteType::Unicast;

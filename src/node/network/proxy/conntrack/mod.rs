@@ -25,7 +25,7 @@ pub struct UdpEndpoints {
     /// Ports on any address of the node.
     node_ports: BTreeMap<u16, BTreeSet<Endpoint>>,
     node_ips: BTreeSet<IpAddr>,
-    /// Set if no other program translates connections to Services and pods.
+    /// This is set if no other program translates connections to Services and pods.
     ranges: Option<Ranges>,
 }
 
