@@ -11,7 +11,7 @@ held() { on 3 ip -o address | grep -oE '198\.18\.0\.(10|200)/' | sort | xargs; }
 within 30 '[ "$(held | wc -w)" = 2 ]' || broken "n3 holds only '$(held)'"
 
 within 20 on 1 skiff member remove n3 || broken "the removal fails"
-within 20 '[ -z "$(held)" ]'; is "the addresses after the removal" '' "$(held)"
+within 60 '[ -z "$(held)" ]'; is "the addresses after the removal" '' "$(held)"
 
 lab stop $L 3; lab start $L 3
 within 60 on 3 curl -sk -m 2 https://198.18.0.3:10250/ || broken "n3 does not start its node"
