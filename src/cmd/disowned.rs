@@ -9,7 +9,7 @@ use rustix::process::{FlockType, fcntl_getlk};
 use super::agent;
 use super::signals::Signals;
 use skiff_base::service::Scope;
-use skiff_cluster::join::agent::Disowned;
+use skiff_cluster::join::agent::{Disowned, remove_offline_copy_in};
 use skiff_config::AgentConfig;
 use skiff_config::host::PROCESS_LOCK;
 use skiff_cri::paths::Paths;
@@ -35,6 +35,11 @@ async fn stop_node(data_dir: PathBuf, socket: Option<PathBuf>) -> Result<()> {
     let lock = File::open(data_dir.join(PROCESS_LOCK)).context("cannot tell whether another agent runs them")?;
     if fcntl_getlk(&lock, &FlockType::WriteLock.into())?.is_some() {
         return Ok(());
+    }
+
+    // A later start without a server must not run the pods that this node had.
+    if let Err(error) = remove_offline_copy_in(&data_dir) {
+        tracing::error!("cannot remove the offline copy; delete it: {error:#}");
     }
 
     let paths = Paths::of(&data_dir);

@@ -154,11 +154,9 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                 // A node that was off for long is still the cluster's. One that was deleted is not.
                 let Some(answer) = saved else { return Err(error) };
                 if !files.has_expired(&answer) {
-                    // A later start without a server must not run the pods that this node had.
                     if let Ok(node) = joined(config, &files, answer)
                         && is_disowned(config, &node.credentials, &error).await
                     {
-                        let error = remove_offline_copy(config).err().unwrap_or(error);
                         return Err(Disowned(error).into());
                     }
                     return Err(error);
@@ -215,7 +213,12 @@ pub fn offline_storage(config: &AgentConfig) -> Result<Option<Storage>> {
 
 /// Without the copy, pods need a server to start.
 pub fn remove_offline_copy(config: &AgentConfig) -> Result<()> {
-    Ok(fs::remove_if_exists(&config.data_dir.join("agent").join(OFFLINE_COPY))?)
+    remove_offline_copy_in(&config.data_dir)
+}
+
+/// Works as [`remove_offline_copy`] does, for an agent that has ended.
+pub fn remove_offline_copy_in(data_dir: &Path) -> Result<()> {
+    Ok(fs::remove_if_exists(&data_dir.join("agent").join(OFFLINE_COPY))?)
 }
 
 /// Joins again with the same keys to renew the certificates. They are used at once and kept for the next start.

@@ -10,20 +10,23 @@ apply <<<"{apiVersion: v1, kind: Pod, metadata: {name: tidy}, spec: {nodeName: n
 running pod/tidy; ip=$(field pod/old .status.podIP)
 page() { on 2 curl -sf -m $((5 * SLOWDOWN)) $ip; }
 refusal() { on 2 timeout $((60 * SLOWDOWN)) skiff agent --server $API --data-dir $D/2 "$@" 2>&1 | tail -n 1; }
+copy() { find $D/2/agent -name offline-copy -printf %f; }
+within 30 '[ -n "$(copy)" ]' || broken "no offline copy"
 
 is "a second process" '.*is running already.*' "$(refusal --node-name n2)"
-is "the pod after it" page "$(page)"
+is "the pod after it, and the copy" "page offline-copy" "$(page) $(copy)"
 lab stop $L 2
 is "a mistyped name" '.*belongs to a server.*' "$(refusal --node-name n1 --token $AGENT_TOKEN)"
 is "a faulty request" '.*too many addresses, or the password is too long.*' "$(
   cp $D/2/agent/node-password $D/password; printf 'a%.0s' {1..5000} >$D/2/agent/node-password
   refusal --node-name n2; cp $D/password $D/2/agent/node-password)"
-is "the pod after them" page "$(page)"
+is "the pod after them, and the copy" "page offline-copy" "$(page) $(copy)"
 
 { k delete node n2 && k delete pod old tidy --force; } >/dev/null 2>&1 || broken "cannot retire the agent"
 within 60 '! k -n kube-system get secret -o name | grep n2'
 is "the deleted agent" '.*was deleted or replaced.*' "$(refusal --node-name n2)"
 is "its containers" '' "$(processes_with 2 httpd)$(on 2 ip -o link show type veth | grep -v eth0)"
+is "its copy" '' "$(copy)"
 is "the grace period of a container" flushed "$(find $D/state -name flushed -printf %f)"
 
 lab start $L 2; within 60 ready n2 || wrong "the agent does not join again with its token"
