@@ -67,7 +67,7 @@ pub(super) fn begin(data_dir: &Path, state: &State) -> Result<()> {
     Ok(fs::write_atomic(&marker(data_dir), text.as_bytes(), 0o600)?)
 }
 
-/// For a server that is no drill, before it serves: if it was one, gives the volumes back to their drivers.
+/// Gives the volumes back to their drivers if the server was a drill. A server that is no drill calls it before it serves.
 pub async fn end(store: &Store) -> Result<()> {
     // With other members, this server may have joined a drill.
     if !store.is_alone() {
@@ -119,7 +119,7 @@ pub async fn guard_against_shares(data_dir: &Path) -> Result<Infallible> {
     }
 }
 
-fn provisioned_paths(state: &State) -> Vec<String> {
+pub(super) fn provisioned_paths(state: &State) -> Vec<String> {
     let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
     state.range(&all).filter_map(Volume::new).filter(is_provisioned).filter_map(|volume| path_of(&volume)).collect()
 }

@@ -164,6 +164,11 @@ impl SiteSnapshot {
         &self.origin
     }
 
+    /// Returns the directories of the snapshot's local volumes, on whatever node.
+    pub fn volume_paths(&self) -> Vec<String> {
+        drill::provisioned_paths(&self.snapshot.state)
+    }
+
     /// Whether the data directory has this cluster already. Its state may be newer than any snapshot then.
     pub fn is_restored(&self) -> bool {
         let dir = self.source.server_dir();

@@ -90,7 +90,7 @@ impl Backup {
         Ok(self.lineage().map(|own| own.incarnation))
     }
 
-    /// `None` if the destination does not answer, or the server has no cluster yet.
+    /// Returns `None` if the destination does not answer, or the server has no cluster yet.
     pub(crate) async fn look(&self, ledger: &mut Ledger) -> Option<Look> {
         let survey = self.survey(None).await?;
 
@@ -108,13 +108,13 @@ impl Backup {
         }
 
         let own = self.lineage()?;
-        self.note(|journal| survey.witness(&own, journal));
+        self.note(|journal| survey.witness(&own, self.store.id(), journal));
         let diverged = self.observe(ledger, |server| survey.diverged(server))?;
         *self.diverged.lock() = diverged.into_iter().map(|saved| saved.name.clone()).collect();
         Some(Look { survey, is_level })
     }
 
-    /// Of `shelf`, or else of the destination.
+    /// Surveys `shelf`, or else the destination.
     pub(crate) async fn survey(&self, shelf: Option<Shelf<'_>>) -> Option<Survey> {
         let cluster = self.lineage()?.cluster;
         let reading = async {
@@ -131,7 +131,7 @@ impl Backup {
         None
     }
 
-    /// `None` while the server has no cluster.
+    /// Returns `None` while the server has no cluster.
     pub(crate) fn observe<T>(&self, ledger: &Ledger, conclude: impl FnOnce(Observer<'_>) -> T) -> Option<T> {
         let id = self.store.id();
         let members = self.store.members().borrow().clone();
@@ -183,7 +183,7 @@ impl Backup {
         Ok(names.iter().map(|name| (name.clone(), known.get(name).cloned().flatten())).collect())
     }
 
-    /// `None` for a damaged snapshot.
+    /// Returns `None` for a damaged snapshot.
     async fn header(&self, shelf: Shelf<'_>, name: &str) -> Result<Option<Header>, S3Error> {
         let s3 = match shelf {
             Shelf::Bucket(s3) => s3,

@@ -16,6 +16,7 @@ use skiff_object::Timestamp;
 /// What another copy of the cluster has saved expires once this copy has saved on so many days, and that one on none.
 /// A wrong clock adds a single day, however wrong it is.
 pub const QUIET_DAYS: usize = 7;
+const ENDINGS_MAX: usize = 16;
 const DAY_SECS: i64 = 86_400;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +30,10 @@ pub struct Journal {
     pub(crate) began: Option<(String, i64)>,
     /// The sequence number of the last snapshot before which the destination had nothing unknown.
     pub(crate) surveyed: i64,
+    /// The incarnation and the member ID of the server at its last survey.
+    pub(crate) surveyor: Option<(String, u64)>,
+    /// Restores and resets have ended these incarnations on this disk, perhaps on an older image of it.
+    pub(crate) endings: Vec<Ending>,
     /// The incarnation of the last snapshot that has reached the destination.
     pub(crate) recorded: String,
     /// The last [`QUIET_DAYS`] days on which a scheduled snapshot has reached the destination.
@@ -40,10 +45,18 @@ pub struct Journal {
     pub(crate) owes_volume_change: bool,
 }
 
+/// This disk lacks the state of any snapshot that `server` has saved in `incarnation` after `sequence`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Ending {
+    pub incarnation: String,
+    pub server: u64,
+    pub sequence: i64,
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Day {
     number: i64,
-    /// Of the first snapshot of the day.
+    /// This is the sequence number of the first snapshot of the day.
     sequence: i64,
 }
 
@@ -54,7 +67,7 @@ pub(crate) struct Failure {
     pub time: Timestamp,
     /// Attempts in a row.
     pub count: u32,
-    /// `None` if the first attempt still runs, or was interrupted.
+    /// This is `None` if the first attempt still runs, or was interrupted.
     pub message: Option<String>,
     /// A snapshot for this scheduled time that has not reached the destination.
     pub file: Option<String>,
@@ -66,7 +79,7 @@ impl Journal {
         Ok(fs::read_if_exists(&path(base))?.and_then(|text| serde_json::from_str(&text).ok()))
     }
 
-    /// For a restore or a reset, which begins the incarnation of `lineage` in this data directory.
+    /// Notes that a restore or a reset begins the incarnation of `lineage` in this data directory.
     pub fn begin_incarnation(base: &Path, lineage: Lineage) -> Result<(), FileError> {
         Ledger::read(base)?.continued_by(&lineage).write(base);
         Self::read(base)?.unwrap_or_default().restarted(lineage).write(base)
@@ -75,7 +88,10 @@ impl Journal {
     /// No snapshot is owed, since it would at once hide the one that was restored.
     #[must_use]
     pub fn restarted(&self, lineage: Lineage) -> Self {
-        Self { lineage: Some(lineage), sequence: self.sequence, ..Self::default() }
+        let sequence = self.sequence;
+        let ended = self.surveyor.clone().map(|(incarnation, server)| Ending { incarnation, server, sequence });
+        let endings = ended.into_iter().chain(self.endings.iter().cloned()).take(ENDINGS_MAX).collect();
+        Self { lineage: Some(lineage), sequence, endings, ..Self::default() }
     }
 
     /// Notes that a snapshot has reached the destination. `was_level`: a survey has found nothing unknown there.

@@ -100,7 +100,7 @@ impl Ledger {
         Self { entries: self.entries, ..Self::new(&lineage.incarnation) }
     }
 
-    /// For a folder that the ancestor may still use.
+    /// Gives up the inherited snapshots, since the ancestor may still use their folder.
     pub(crate) fn forget_inherited(&mut self) {
         self.entries.retain(|entry| !entry.is_inherited);
     }

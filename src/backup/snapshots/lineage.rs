@@ -19,7 +19,7 @@ const CLOCK_SKEW_SECS: i64 = 300;
 /// Without a stamp, two snapshots may also be of one server, which needs longer than this to go back to an image.
 const UNSTAMPED_SKEW_SECS: i64 = 5;
 
-/// Where in the history of which cluster a state is.
+/// A lineage places a state in the history of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Lineage {
@@ -30,7 +30,7 @@ pub struct Lineage {
     pub revision: Revision,
 }
 
-/// Who has saved a snapshot, and after which others. Versions up to 0.4.0 wrote none.
+/// A stamp says who has saved a snapshot, and after which others. Versions up to 0.4.0 wrote none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Stamp {
@@ -46,7 +46,7 @@ pub struct Stamp {
     pub file: String,
 }
 
-/// What the first block of a snapshot says without the token.
+/// The first block of a snapshot tells this without the token.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Header {
@@ -63,7 +63,7 @@ pub struct Saved {
 }
 
 impl Lineage {
-    /// `None` for a state without `kube-system`.
+    /// Returns `None` for a state without `kube-system`.
     pub fn of(state: &State) -> Option<Self> {
         Some(Self::at(&Identity::find(|key| state.get(key))?, state.revision()))
     }
@@ -90,7 +90,7 @@ impl Lineage {
 }
 
 impl Header {
-    /// `None` for keys in a format of their own.
+    /// Returns `None` for keys in a format of their own.
     pub fn parse(keys: &[u8]) -> Option<Self> {
         serde_json::from_slice(keys).ok()
     }
@@ -109,7 +109,7 @@ impl Saved {
         self.stamp.as_ref().map(|stamp| stamp.sequence).or_else(|| Name::sequence_of(&self.name))
     }
 
-    /// `None` also for a file that somebody has copied or renamed.
+    /// Returns the stamp, or `None` for a file that somebody has copied or renamed.
     pub(crate) fn own_stamp(&self) -> Option<&Stamp> {
         self.stamp.as_ref().filter(|stamp| stamp.file == self.name)
     }

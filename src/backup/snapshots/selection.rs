@@ -6,7 +6,7 @@ use crate::lineage::{Lineage, Saved};
 use crate::name::Name;
 use skiff_object::Timestamp;
 
-/// What is known of a snapshot before it is chosen.
+/// This much is known of a snapshot before it is chosen.
 #[derive(Clone, Debug)]
 pub enum Candidate {
     Unlocked(Saved),
@@ -92,7 +92,7 @@ pub fn choose(all: &[Candidate]) -> Result<usize, Undecided> {
     }
 }
 
-/// What is wrong with `other`, if it cannot be restored and may be newer than `chosen`.
+/// Says what is wrong with `other`, if it cannot be restored and may be newer than `chosen`.
 fn doubt(chosen: &Saved, other: &Candidate) -> Option<String> {
     match other {
         Candidate::Locked(other) => {

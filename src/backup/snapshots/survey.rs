@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use crate::journal::Journal;
+use crate::journal::{Ending, Journal};
 use crate::ledger::{Ledger, Place};
 use crate::lineage::{Header, Lineage, Saved, Stamp};
 use crate::name::Name;
@@ -25,7 +25,7 @@ pub struct Observer<'a> {
     pub id: u64,
     /// The member IDs of the other servers.
     pub others: &'a [u64],
-    /// Of a state that is at least as new as the survey.
+    /// This is the lineage of a state that is at least as new as the survey.
     pub lineage: &'a Lineage,
     pub ledger: &'a Ledger,
     pub journal: &'a Journal,
@@ -64,7 +64,7 @@ impl Survey {
         survey
     }
 
-    /// If the destination is ahead of the server, the last revision that the two are known to share.
+    /// If the destination is ahead of the server, returns the last revision that the two are known to share.
     pub fn split_at(&self, server: Observer<'_>) -> Option<Revision> {
         let own = server.lineage;
         let kin = self.snapshots.iter().filter(|saved| saved.lineage.incarnation == own.incarnation);
@@ -80,13 +80,31 @@ impl Survey {
         (first_unknown.is_some() || has_ended_later).then(|| shared.unwrap_or_default())
     }
 
-    /// Notes what the incarnation of `own` has found at its beginning.
-    pub fn witness(&self, own: &Lineage, journal: &mut Journal) {
+    /// Notes what the incarnation of `own` has found at its beginning. `server` is the member ID.
+    pub fn witness(&self, own: &Lineage, server: u64, journal: &mut Journal) {
+        journal.surveyor = Some((own.incarnation.clone(), server));
         journal.began.take_if(|(incarnation, _)| *incarnation != own.incarnation);
         // An empty place may not be the destination yet.
         if journal.began.is_none() && self.sequence > 0 {
-            journal.began = Some((own.incarnation.clone(), self.sequence.max(journal.sequence)));
+            // A snapshot that this disk has forgotten counts as one that was saved beside this incarnation.
+            journal.endings.retain(|ending| self.first_forgotten(ending, own).is_some());
+            let forgotten = journal.endings.iter().filter_map(|ending| self.first_forgotten(ending, own)).min();
+            let began = forgotten.map_or(self.sequence.max(journal.sequence), |first| first - 1);
+            journal.began = Some((own.incarnation.clone(), began));
         }
+    }
+
+    /// Returns the first sequence number that an older image of the disk did not know when a restore or a reset ended
+    /// its incarnation. The revisions of that image may have caught up, so they do not show the loss.
+    fn first_forgotten(&self, ending: &Ending, own: &Lineage) -> Option<i64> {
+        let is_later = |stamp: &Stamp| stamp.server == ending.server && stamp.sequence > ending.sequence;
+        let kin = self.snapshots.iter().filter(|saved| saved.lineage.incarnation == ending.incarnation);
+        let forgotten: Vec<&Saved> = kin.filter(|saved| saved.own_stamp().is_some_and(is_later)).collect();
+
+        // The restore may have brought back the last of these very snapshots.
+        let last = forgotten.first()?;
+        let is_restored = own.ancestors.values().max() == Some(&last.lineage.revision);
+        forgotten.last()?.sequence().filter(|_| !is_restored)
     }
 
     /// The snapshots with changes that the server's state does not have, the newest first.

@@ -12,26 +12,26 @@ use skiff_volume_api::newest::CLOCK_SKEW_MAX;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(3600));
 const OVERDUE_AFTER: Duration = Duration::from_secs(3600);
 
-/// What a schedule has to know of its earlier runs.
+/// A schedule needs these facts about its earlier runs.
 pub struct History {
-    /// Since when there is something to save.
+    /// There has been something to save since this time.
     pub begin: Timestamp,
     /// The first run starts this long after the beginning, unless it is scheduled earlier.
     pub first_delay: Option<Duration>,
-    /// When runs have succeeded.
+    /// Runs have succeeded at these times.
     pub successes: Vec<Timestamp>,
-    /// When the last scheduled run has failed, and how many in a row.
+    /// The last scheduled run failed at this time, and so many runs have failed in a row.
     pub failure: Option<(Timestamp, u32)>,
 }
 
 impl History {
-    /// When the next run starts. However many times were missed, one run makes up for them.
+    /// Returns when the next run starts. However many times were missed, one run makes up for them.
     pub fn next_time(&self, schedule: &SnapshotSchedule, now: Timestamp) -> Option<Timestamp> {
         let due = self.due_time(schedule, now)?;
         Some(self.retry_time(now).map_or(due, |retry| retry.max(due)))
     }
 
-    /// When the pause after a failure ends.
+    /// Returns when the pause after a failure ends.
     pub fn retry_time(&self, now: Timestamp) -> Option<Timestamp> {
         let (time, count) = self.failure.filter(|(time, _)| !is_future(*time, now))?;
         Some(time + RETRY.delay(count))

@@ -40,7 +40,7 @@ pub struct RepositoryId {
     namespace: String,
     claim: String,
     claim_uid: String,
-    /// Empty for the claim's first repository.
+    /// The result is empty for the claim's first repository.
     generation: String,
 }
 

@@ -16,6 +16,9 @@ pub const FOREIGN: &str = "volume.skiff.io/foreign";
 /// Annotation of a restore or move whose backup a command has chosen from the objects. They may not show what the
 /// repository has, so the leader confirms the choice.
 pub const DEFAULT_BACKUP: &str = "volume.skiff.io/default-backup";
+/// With this annotation of a restore or move, nobody has chosen the cluster's snapshot. So nobody has decided against
+/// the newer backups of another copy of the cluster either.
+pub const UNASKED: &str = "volume.skiff.io/snapshot-chosen-automatically";
 /// Later times than this after now are those of a wrong clock.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 
@@ -50,7 +53,7 @@ pub enum Flaw {
     Missing,
     /// Another program has written its snapshot, so no guarantee is known.
     Altered,
-    /// It is of the original, and the cluster was restored over a copy that ran beside the original.
+    /// Two copies of the cluster have run side by side, and the backup may not be of the one that is restored.
     Contested,
 }
 
@@ -83,9 +86,7 @@ impl fmt::Display for Flaw {
             Self::Unreadable => "is damaged: restic cannot read the file of its snapshot",
             Self::Missing => "is missing from the repository",
             Self::Altered => "was rewritten, as by `restic repair snapshots`, and may lack data",
-            Self::Contested => {
-                "is the newest, but the original cluster has made it beside the copy that this one continues"
-            }
+            Self::Contested => "may have the data of another copy of this cluster",
         })
     }
 }
@@ -95,8 +96,13 @@ impl fmt::Display for Doubt {
         for (name, flaw) in self.flawed.iter().take(NAMED_FLAWS_MAX) {
             write!(f, "the backup {name} {flaw}; ")?;
         }
+        let contested = self.flawed.iter().find(|(_, flaw)| *flaw == Flaw::Contested);
+        if let Some((name, _)) = contested {
+            write!(f, "the backup {name} is the newest that is whole: to take it, restore with --backup {name}; ")?;
+        }
         match &self.whole {
             Some(name) => write!(f, "to go back to the earlier backup {name}, restore with --backup {name}"),
+            None if contested.is_some() => f.write_str("the claim has no backup that is surely this cluster's"),
             None => f.write_str("the claim has no whole backup"),
         }
     }

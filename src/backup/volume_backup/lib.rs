@@ -7,6 +7,7 @@ mod activity;
 mod catalog;
 mod choice;
 mod generations;
+mod inheritance;
 mod maintenance;
 mod metrics;
 pub mod pump;
@@ -17,8 +18,10 @@ mod repository;
 mod retention;
 mod runner;
 mod schedule;
+mod settlement;
 mod situation;
 pub mod source;
+mod staleness;
 mod target;
 #[cfg(test)]
 mod testing;
@@ -63,6 +66,7 @@ pub fn start(scope: &Scope, ctx: &Arc<Context>) {
     scope.supervise_with("volume backups", ctx.clone(), |ctx| Box::pin(runner::run(ctx)));
     if ctx.backups.is_some() {
         scope.supervise_with("volume repositories", ctx.clone(), |ctx| Box::pin(maintenance::run(ctx)));
+        scope.supervise_with("inherited backups", ctx.clone(), |ctx| Box::pin(settlement::run(ctx)));
     }
     relocation::start(scope, ctx.clone());
 }

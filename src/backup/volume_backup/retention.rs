@@ -18,7 +18,7 @@ const BACKUPS_AFTER_RECOVERY: usize = 3;
 /// A volume that has shrunk to less than this fraction may have lost its data.
 const SHRINKAGE: u64 = 10;
 const DAY_SECS: i64 = 86_400;
-/// How long a backup of another cluster counts as a sign that it is running.
+/// For this long, a backup of another cluster counts as a sign that it is running.
 const SHARED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

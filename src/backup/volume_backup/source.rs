@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::catalog::Listing;
-use crate::choice::Evidence;
+use crate::choice::{Chooser, Evidence};
 use crate::record::{self, Record};
 use crate::repository::RepositoryError;
-use crate::{Backups, Context};
+use crate::{Backups, Context, settlement};
 use skiff_backup::repositories::Rights;
 use skiff_client::identity::Identity;
 use skiff_client::volumes::Claim;
@@ -15,7 +15,9 @@ use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
 use skiff_object::view::{Node, Reference};
 use skiff_object::{Reason, Status};
 use skiff_restic::Error as ResticError;
-use skiff_volume_api::backups::{BackupPhase, Consistency, RepositoryId, VOLUME_BACKUP};
+use skiff_volume_api::backups::{
+    BackupPhase, Consistency, RelocationPhase, RepositoryId, VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE, VolumeRestore,
+};
 use skiff_volume_api::jobs::{self, JobRequest, JobState, RestoreJob};
 use skiff_volume_api::newest::{Doubt, Flaw};
 use skiff_volume_api::relocation::Backup;
@@ -66,6 +68,16 @@ impl FindError {
 
 /// The VolumeBackup `name` in the claim's namespace. For an empty name, the default source in the claim's repository.
 pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Backup, FindError> {
+    find_backup_for(ctx, claim, name, Chooser::Person).await
+}
+
+/// Finds a backup as [`find_backup`] does, for a cluster whose state `chooser` has chosen.
+pub(crate) async fn find_backup_for(
+    ctx: &Context,
+    claim: &Claim,
+    name: &str,
+    chooser: Chooser,
+) -> Result<Backup, FindError> {
     let backups = ctx.backups.as_ref().ok_or(FindError::NotConfigured)?;
     record::cached(ctx).await;
     let snap = ctx.cache.snapshot();
@@ -81,7 +93,11 @@ pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Bac
     // After the restore of a snapshot, the objects lack the newest backups.
     crate::generations::refuse_locked(ctx, backups, &repository).await?;
     let listing = listing_of(backups, &repository).await?;
-    let evidence = Evidence { listing: &listing, records: &records, identity: &identity, now: ctx.cache.now() };
+    let inheritance = &settlement::settled(&snap, claim, &identity, &records, &listing);
+    let used = &used_backups(&snap, claim, &records);
+    let now = ctx.cache.now();
+    let evidence =
+        Evidence { listing: &listing, records: &records, identity: &identity, inheritance, chooser, used, now };
     let none = if listing.entries.is_empty() { FindError::NoBackup } else { FindError::OnlyByName };
     let entry = evidence.default_backup(claim.meta()).map_err(FindError::Doubtful)?.ok_or(none)?;
 
@@ -94,6 +110,22 @@ pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Bac
         bytes: record.map_or(0, |record| record.status.bytes).max(entry.bytes),
         consistency: entry.consistency,
     })
+}
+
+/// Returns the snapshot IDs of the `records` that restores and moves of the claim have taken.
+fn used_backups(snap: &Snapshot, claim: &Claim, records: &[Record]) -> Vec<String> {
+    let mut names = Vec::new();
+    // A move has the fields of a restore that matter here.
+    for kind in [&VOLUME_RESTORE, &VOLUME_MOVE] {
+        let prefix = kind.resource().namespace_prefix(claim.namespace());
+        let requests = snap.range(&prefix).filter_map(|object| VolumeRestore::read(object).ok());
+        let taken =
+            requests.filter(|it| it.spec.claim_name == claim.name() && it.status.phase != RelocationPhase::Failed);
+        names.extend(taken.map(|request| request.status.backup_name));
+    }
+
+    let used = records.iter().filter(|record| names.iter().any(|name| name == record.name()));
+    used.map(|record| record.status.snapshot_id.clone()).collect()
 }
 
 /// Fails if the repository has something that the command which took `chosen` for the default could not see.
@@ -113,7 +145,7 @@ pub(crate) async fn confirm_default(ctx: &Context, claim: &Claim, chosen: &Backu
     Err(FindError::Superseded(default.name))
 }
 
-async fn listing_of(backups: &Backups, repository: &RepositoryId) -> Result<Listing, RepositoryError> {
+pub(crate) async fn listing_of(backups: &Backups, repository: &RepositoryId) -> Result<Listing, RepositoryError> {
     // The repository may not exist.
     if backups.snapshot_ids(repository).await?.is_empty() {
         return Ok(Listing::default());

@@ -197,7 +197,7 @@ impl Backup {
         self.status.repository.as_ref().is_some_and(|id| id.claim_uid() == claim.uid()) && !self.is_being_forgotten
     }
 
-    /// What its object shows. Only the leader can tell whether restic reads its snapshot.
+    /// Returns the flaw that its object shows. Only the leader can tell whether restic reads its snapshot.
     pub fn flaw(&self) -> Option<Flaw> {
         match self.status.phase {
             BackupPhase::Completed => self.status.consistency.is_none().then_some(Flaw::Altered),

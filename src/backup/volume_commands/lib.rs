@@ -10,6 +10,7 @@ mod list;
 mod operation;
 mod restic_env;
 pub mod site;
+mod snapshots;
 mod source;
 mod text;
 

@@ -1,5 +1,6 @@
 //! Creates backups, restores and moves, and follows them to their end, also across a restart of the server.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -27,8 +28,7 @@ const LINE_CHARS_MAX: usize = 79;
 pub struct Request {
     claim: Named,
     spec: Spec,
-    /// An annotation of the object, with the value `true`.
-    flag: Option<&'static str>,
+    annotations: BTreeMap<&'static str, String>,
 }
 
 enum Spec {
@@ -73,12 +73,19 @@ impl Request {
         Self::new(claim, Spec::Move(MoveSpec { claim_name: claim.name.clone(), ..spec }))
     }
 
-    pub fn with_flag(self, flag: Option<&'static str>) -> Self {
-        Self { flag, ..self }
+    /// Gives the object an annotation with the value `true`.
+    pub fn with_flag(mut self, flag: Option<&'static str>) -> Self {
+        self.annotations.extend(flag.map(|flag| (flag, "true".to_owned())));
+        self
+    }
+
+    pub fn with_annotation(mut self, name: &'static str, value: String) -> Self {
+        self.annotations.insert(name, value);
+        self
     }
 
     fn new(claim: &Named, spec: Spec) -> Self {
-        Self { claim: claim.clone(), spec, flag: None }
+        Self { claim: claim.clone(), spec, annotations: BTreeMap::new() }
     }
 
     fn kind(&self) -> &'static Kind {
@@ -113,7 +120,7 @@ impl Request {
             Spec::Restore(spec) => VolumeRestore::read(object).is_ok_and(|it| it.spec == *spec && is_open(&it.status)),
             Spec::Move(spec) => VolumeMove::read(object).is_ok_and(|it| it.spec == *spec && is_open(&it.status)),
         };
-        fits && !meta.is_deleting() && self.flag.is_none_or(|flag| meta.annotation(flag).is_some())
+        fits && !meta.is_deleting() && self.annotations.keys().all(|name| meta.annotation(name).is_some())
     }
 
     /// Returns the name of the object. That is chosen here, so that a repeated request cannot restore twice.
@@ -127,8 +134,8 @@ impl Request {
         };
         let mut tree =
             json!({"metadata": {"namespace": self.claim.namespace, "name": name}, "spec": without_defaults(spec)});
-        if let Some(flag) = self.flag {
-            tree["metadata"]["annotations"] = json!({flag: "true"});
+        if !self.annotations.is_empty() {
+            tree["metadata"]["annotations"] = json!(self.annotations);
         }
 
         let deadline = Instant::now() + CREATE_TIMEOUT;

@@ -2,20 +2,22 @@
 //!
 //! Each step follows from what it finds, so the command can be repeated: a data directory that has the cluster is not
 //! reset, and a volume whose directory is on this machine is not restored, whatever its node was called. Only the lost
-//! server's node is replaced unasked.
+//! server's node is replaced unasked. A directory that is older than a backup is a question for the user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::api::{Api, Detail, POLL_INTERVAL};
 use super::inventory::{self, Excluded, Inventory, LocalVolume};
 use super::operation::{self, Request};
-use super::{ephemeral, text};
+use super::{ephemeral, snapshots, text};
 use skiff_admin::output::print;
+use skiff_base::beneath::Dir;
 use skiff_base::fs;
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
 use skiff_config::volume::Named;
@@ -26,11 +28,15 @@ use skiff_object::{ObjectRef, Options};
 use skiff_recovery::{Origin, SiteSnapshot, drill};
 use skiff_volume_api::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::coverage::Exclusion;
+use skiff_volume_api::last_change::{EXPECTS_CURRENT, LastChange};
+use skiff_volume_api::newest::UNASKED;
 use skiff_volume_api::relocation::PREFERS_DIRECTORY;
 
-/// In the data directory: the [`Origin`] of the snapshot, until its node's volumes are back.
+/// This file in the data directory has the [`Record`], until the volumes of the lost node are back.
 const RECORD: &str = "server/restored-from.json";
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// The changes in one directory are searched for this long. A search that is cut off leads to a question at worst.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node keeps these for a moment after it has turned Ready, and a move to it would be refused.
 const PASSING_TAINTS: [&str; 3] =
     ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable", "node.kubernetes.io/network-unavailable"];
@@ -38,6 +44,29 @@ const ALREADY_RESTORED: &str =
     "this machine has the cluster already, and keeps its state; `skiff snapshot restore` goes back to a snapshot\n";
 const NO_SERVICE: &str = "no server is installed as a service. Install one, or restore in steps: run this command with \
                           --step snapshot, start `skiff server` with the same destination, and run `skiff restore --step volumes`";
+
+/// The step for the snapshot leaves this for the step for the volumes.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Record {
+    #[serde(flatten)]
+    origin: Origin,
+    /// Nobody has named the snapshot.
+    is_unasked: bool,
+    /// The directories that this machine had before any pod started, until they are compared with the backups.
+    last_changes: Option<BTreeMap<String, LastChange>>,
+}
+
+impl Record {
+    fn read(path: &Path) -> Result<Self> {
+        let Some(json) = fs::read_if_exists(path)? else { return Ok(Self::default()) };
+        serde_json::from_str(&json).with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    fn write(&self, path: &Path) -> Result<()> {
+        Ok(fs::write_atomic(path, &serde_json::to_vec(self)?, 0o600)?)
+    }
+}
 
 pub async fn run(flags: SiteFlags) -> Result<()> {
     skiff_restic::installed()?;
@@ -102,7 +131,8 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
     fs::private_dir(&data_dir.join("server"))?;
     let record = data_dir.join(RECORD);
     let previous = fs::read_if_exists(&record)?;
-    fs::write_atomic(&record, &serde_json::to_vec(snapshot.origin())?, 0o600)?;
+    let last_changes = Some(last_changes(snapshot.volume_paths()));
+    Record { origin: snapshot.origin().clone(), is_unasked: flags.snapshot.is_none(), last_changes }.write(&record)?;
 
     print(format!("restoring {}\n", snapshot.file().display()))?;
     let restored = snapshot.restore().await;
@@ -115,6 +145,16 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
         }
     }
     restored
+}
+
+/// A directory that cannot be read now is left to its node, since its disk may be mounted later.
+fn last_changes(paths: Vec<String>) -> BTreeMap<String, LastChange> {
+    let search = |path: String| {
+        let dir = Dir::open(path.as_ref()).ok()?;
+        let found = skiff_volumes::last_change::below(&dir, Instant::now().into_std() + SEARCH_TIMEOUT).ok()?;
+        Some((path, found))
+    };
+    paths.into_iter().filter_map(search).collect()
 }
 
 async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &str) -> Result<()> {
@@ -138,9 +178,10 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
         bail!("this node does not answer: {}. Run the command again", silent.error);
     }
 
-    let record = flags.data_dir()?.join(RECORD);
+    let record_file = flags.data_dir()?.join(RECORD);
+    let mut record = Record::read(&record_file)?;
     let mut lost = replaced_nodes(flags, &api, &inventory, &own).await?;
-    lost.extend(lost_server(&api, &record, &own).await?);
+    lost.extend(lost_server(&api, &record.origin, &own).await?);
     for node in &lost {
         remove_node(&api, node).await?;
     }
@@ -149,12 +190,30 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     for volume in inventory.on(&own).filter(|volume| volume.is_ephemeral && volume.missing) {
         ephemeral::renew(&api, &volume.named()).await?;
     }
-    let requests = inventory.volumes.iter().filter_map(|volume| request(volume, &lost, target)).collect();
+    let requests = inventory.volumes.iter().filter_map(|volume| request(volume, &lost, target));
+    let requests = requests.map(|request| request.with_flag(record.is_unasked.then_some(UNASKED))).collect();
     let operations = operation::start(&api, requests).await?;
     let failed = operation::follow(&api, operations).await?;
     print(left_alone(&inventory, &lost, target))?;
     if let Some(node) = target {
-        print(unused_directories(&api, &inventory, &lost, node).await?)?;
+        let after = Inventory::read(&api, "").await?;
+        print(unused_directories(&api, &inventory, &after, &lost, node).await?)?;
+        // What a drill can see of the snapshots belongs to the running original.
+        if !drill::is_drill(&flags.data_dir()?)? {
+            print(snapshots::adopt(&api, &after, &lost, node).await?)?;
+        }
+    }
+
+    // The question is asked once, so that repeating the command is the answer that keeps the directories.
+    if let Some(last_changes) = record.last_changes.take() {
+        let stale = stale_directories(&api, inventory.on(&own), &last_changes).await?;
+        record.write(&record_file)?;
+        ensure!(
+            stale.is_empty(),
+            "the cluster runs, but these claims have directories that may be older than their backups: {}. Restore the \
+             backups that are named above, or keep the directories. Then repeat this command",
+            text::joined(&stale)
+        );
     }
 
     // No run can restore these, so they are no failure.
@@ -178,11 +237,25 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
         text::joined(&failed)
     );
 
-    fs::remove_if_exists(&record)?;
+    fs::remove_if_exists(&record_file)?;
     if uncovered.is_empty() && left_out.is_empty() {
         return print("the cluster is restored\n");
     }
     print("the cluster is restored, without the data of the claims above that have no backups\n")
+}
+
+/// Has the leader compare the directories that volumes have kept with their backups. Returns the claims in doubt.
+async fn stale_directories(
+    api: &Api,
+    volumes: impl Iterator<Item = &LocalVolume>,
+    last_changes: &BTreeMap<String, LastChange>,
+) -> Result<Vec<Named>> {
+    let kept = volumes.filter(|volume| !volume.missing && !volume.is_ephemeral && volume.last_backup_time.is_some());
+    let requests = kept.map(|volume| {
+        let last_change = last_changes.get(&volume.path).map(|LastChange(nanos)| nanos.to_string());
+        Request::restore_if_missing(&volume.named()).with_annotation(EXPECTS_CURRENT, last_change.unwrap_or_default())
+    });
+    operation::follow(api, operation::start(api, requests.collect()).await?).await
 }
 
 fn kubeconfig<'a>(flags: &'a SiteFlags, settings: &'a ServerSettings) -> &'a Path {
@@ -242,16 +315,14 @@ async fn replaced_nodes(flags: &SiteFlags, api: &Api, inventory: &Inventory, own
     Ok(lost)
 }
 
-async fn lost_server(api: &Api, record: &Path, own: &str) -> Result<Option<String>> {
-    let Some(json) = fs::read_if_exists(record)? else { return Ok(None) };
-    let origin: Origin = serde_json::from_str(&json).with_context(|| format!("cannot read {}", record.display()))?;
-    if !takes_over(&origin, own) {
+async fn lost_server(api: &Api, origin: &Origin, own: &str) -> Result<Option<String>> {
+    if !takes_over(origin, own) {
         return Ok(None);
     }
 
     // Another machine may have joined under that name since.
     let is_other = api.node(&origin.node).await?.is_some_and(|node| node.meta().uid() != origin.node_uid);
-    Ok((!is_other).then_some(origin.node))
+    Ok((!is_other).then(|| origin.node.clone()))
 }
 
 /// A machine with the name of one of the servers replaces that one, whichever saved the snapshot.
@@ -285,8 +356,13 @@ fn request(volume: &LocalVolume, lost: &BTreeSet<String>, target: Option<&str>) 
 }
 
 /// Warns of what this node has at the old paths of the lost nodes' volumes, if those have got other directories.
-async fn unused_directories(api: &Api, before: &Inventory, lost: &BTreeSet<String>, node: &str) -> Result<String> {
-    let after = Inventory::read(api, "").await?;
+async fn unused_directories(
+    api: &Api,
+    before: &Inventory,
+    after: &Inventory,
+    lost: &BTreeSet<String>,
+    node: &str,
+) -> Result<String> {
     let has_left = |old: &LocalVolume| after.volumes.iter().any(|new| new.volume == old.volume && new.path != old.path);
     let left: Vec<&LocalVolume> = before.volumes.iter().filter(|it| lost.contains(&it.node) && has_left(it)).collect();
     let paths: Vec<String> = left.iter().map(|volume| volume.path.clone()).collect();

@@ -111,7 +111,7 @@ impl Identity {
 
         // A copy that has branched off earlier is no continuation of this state, and its backups are not this cluster's.
         let own = self.incarnation();
-        if other.ancestors.get(own) >= self.ancestors.get(own) {
+        if other.kinship(own) != Kinship::Other && other.ancestors.get(own) >= self.ancestors.get(own) {
             for id in other.restores {
                 if !self.restores.contains(&id) {
                     self.restores.push(id);
@@ -222,6 +222,18 @@ mod tests {
         assert_eq!(restored.kinship("r1"), Kinship::Other);
         // The snapshots of the copy still count as given up.
         assert_eq!(*restored.ancestors(), [("c1".into(), Revision(70)), ("r1".into(), Revision(90))].into());
+    }
+
+    #[test]
+    fn a_copy_that_has_only_replaced_an_incarnation_does_not_continue_it() {
+        let next = |before: Identity, id| Identity::read(record(before, id).meta());
+        let given_up = next(identity("").ended_at(Revision(50)), "r1").ended_at(Revision(90));
+        let mut original = identity("").ended_at(Revision(70));
+        original.inherit(given_up.clone());
+
+        let mut returned = given_up;
+        returned.inherit(next(original, "r2").ended_at(Revision(200)));
+        assert_eq!(next(returned, "r3").kinship("r2"), Kinship::Other);
     }
 
     #[test]

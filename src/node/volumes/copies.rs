@@ -26,7 +26,7 @@ const RUNNING_MAX: usize = 2;
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// A request waits this long, so that a small copy needs only one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// What a copy leaves free on a disk for which no pod is evicted.
+/// A copy leaves this much free on a disk for which no pod is evicted.
 const FREE_PERCENT_MIN: u64 = 5;
 /// Above an eviction threshold, a copy leaves a hundredth of the disk up to this, for what pods write next.
 const MARGIN_MAX: Size = Size { bytes: 256 << 20, inodes: 10_000 };
@@ -234,12 +234,12 @@ pub(super) fn check_not_stopped(chore: &Chore) -> io::Result<()> {
     chore.shortage().map_or(Ok(()), |shortage| Err(io::Error::new(io::ErrorKind::StorageFull, shortage)))
 }
 
-/// How much has to be freed before `bytes` more fit on `disk`, which is that of `dir`.
+/// Returns how much has to be freed before `bytes` more fit on `disk`, which is that of `dir`.
 pub(super) fn missing_bytes(dir: &Path, disk: Disk, bytes: u64) -> u64 {
     bytes.saturating_add(reserve_on(dir, &disk).bytes).saturating_sub(disk.available_bytes)
 }
 
-/// What copies leave free on `disk`, which is that of `dir`.
+/// Returns what copies leave free on `disk`, which is that of `dir`.
 pub(super) fn reserve_on(dir: &Path, disk: &Disk) -> Size {
     let Some(floor) = room::disk_floor(dir) else {
         return Size { bytes: disk.capacity_bytes / 100 * FREE_PERCENT_MIN, inodes: 0 };

@@ -13,7 +13,7 @@ use crate::old_directories;
 use crate::volume_dir::id_of;
 use skiff_volume_api::mirror::ERASED;
 
-/// In the kubelet's directory.
+/// This file is in the kubelet's directory.
 const FILE: &str = "deleted-volumes.json";
 const DELETIONS_MAX: usize = 1000;
 
@@ -28,7 +28,7 @@ pub(crate) struct Deletion {
 }
 
 impl Deletion {
-    /// `None` if there is no directory at `path`.
+    /// Returns `None` if there is no directory at `path`.
     pub fn of(path: &Path) -> io::Result<Option<Self>> {
         Ok(old_directories::identify(path)?.map(|identity| Self { path_id: id_of(path), identity }))
     }

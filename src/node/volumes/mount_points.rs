@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::volume_dir::{base_of, id_of, if_exists};
 
-/// In the kubelet's directory. Each file has the mount point of a volume's disk.
+/// This folder is in the kubelet's directory. Each file has the mount point of a volume's disk.
 const DIR: &str = "volume-mount-points";
 
 /// Records the disk of the directory at `path`, if that exists. Writes only after a change.
@@ -43,7 +43,7 @@ pub(crate) fn confirm_disk(state: &Path, path: &Path) -> io::Result<()> {
     )))
 }
 
-/// For a directory that was erased.
+/// Forgets the disk of a directory that was erased.
 pub(crate) fn forget(state: &Path, path: &Path) -> io::Result<()> {
     if_exists(fs::remove_file(file_of(state, path))).map(drop)
 }

@@ -204,7 +204,7 @@ pub fn erase_oldest_beside(state: &Path, dir: &Path) -> io::Result<bool> {
     Ok(has_erased())
 }
 
-/// What has to stay free on `disk`, which is that of `dir`, so that no old directory is erased early. Blocks.
+/// Returns what has to stay free on `disk`, which is that of `dir`, so that no old directory is erased early. Blocks.
 pub(crate) fn reserve_on(state: &Path, dir: &Path, disk: &Disk) -> io::Result<Size> {
     let has_any = records(state)?.iter().any(|record| record.is_present() && shares_disk(record.parent(), dir));
     // On a disk that is short already, a reserve would save nothing, and cost each backup its consistency.

@@ -8,15 +8,17 @@ use super::admit::{Admission, Directory, Obstacle, Route};
 use super::pods::is_lost;
 use super::request::{Mode, Request, claim_of};
 use super::{Next, Relocator, StepError};
+use crate::choice::Chooser;
 use crate::pump::{self, MirrorError};
-use crate::source::{FindError, confirm_default, find_backup};
+use crate::source::{FindError, confirm_default, find_backup_for};
 use skiff_client::volumes::Volume;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::{Node, Reference};
+use skiff_volume_api::last_change::{LastChange, LastChangeRequest};
 use skiff_volume_api::mirror::DirectoryState;
 use skiff_volume_api::mirror::{self as wire, Inspect};
-use skiff_volume_api::newest::DEFAULT_BACKUP;
+use skiff_volume_api::newest::{DEFAULT_BACKUP, UNASKED};
 use skiff_volume_api::relocation::{Backup, Place, Record, records};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -107,6 +109,9 @@ impl Relocator {
         } else {
             Directory::Missing
         };
+        if directory == Directory::Present {
+            self.confirm_current(admission, &source).await?;
+        }
         admission.check_directory(&source, directory)?;
         // A request that waits for a target does not list a repository each time.
         admission.targets(&source, directory)?;
@@ -122,7 +127,8 @@ impl Relocator {
             let bytes = self.measure(&source).await.unwrap_or(0);
             return Ok(Origin { source, directory, backup: None, survivor: None, bytes });
         };
-        let backup = find_backup(&self.ctx, &claim, &request.backup_name).await?;
+        let chooser = if request.has_flag(UNASKED) { Chooser::Command } else { Chooser::Person };
+        let backup = find_backup_for(&self.ctx, &claim, &request.backup_name, chooser).await?;
         if request.has_flag(DEFAULT_BACKUP) {
             confirm_default(&self.ctx, &claim, &backup).await?;
         }
@@ -215,6 +221,14 @@ impl Relocator {
 
         let (states, _): (Vec<DirectoryState>, _) = wire::decode(&answer).ok()?;
         states.first()?.used_bytes
+    }
+
+    /// Returns `None` if the node cannot read the directory, or runs a version before 0.5.0.
+    pub(super) async fn last_change(&self, place: &Place) -> Option<LastChange> {
+        let request = wire::encode(&LastChangeRequest { last_change_of: place.path.clone() }, &[]);
+        let asked = self.ctx.kubelets.ask(&place.node, wire::INSPECT_PATH, request.into());
+        let answer = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.ok()?.ok()?;
+        wire::decode(&answer).ok().map(|(last_change, _)| last_change)
     }
 
     pub(super) async fn inspect(&self, place: &Place) -> Result<DirectoryState, StepError> {

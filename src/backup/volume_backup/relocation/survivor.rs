@@ -5,13 +5,15 @@
 use super::Relocator;
 use super::admit::{Admission, Directory, Obstacle, Route};
 use super::pods::is_lost;
-use super::request::Mode;
+use super::request::{Mode, claim_of};
 use super::step::Term;
+use crate::staleness::{Use, newer_backup};
 use skiff_controllers::local_path::placement;
+use skiff_volume_api::last_change::{EXPECTS_CURRENT, LastChange};
 use skiff_volume_api::relocation::{PREFERS_DIRECTORY, Place, Record};
 
 impl Relocator {
-    /// `None` leaves the request to its ordinary course.
+    /// A result of `None` leaves the request to its ordinary course.
     pub(super) async fn find_survivor(
         &self,
         admission: &Admission<'_>,
@@ -32,12 +34,60 @@ impl Relocator {
                 found.push(place);
             }
         }
-        admission.choose_survivor(found)
+        let Some(place) = admission.choose_survivor(found)? else { return Ok(None) };
+
+        // A move to a named node is the answer to this very question.
+        if admission.request.mode != Mode::Live
+            && let Some(doubt) = self.doubt(admission, &place, self.last_change(&place).await, Use::Idle).await?
+        {
+            let command = format!("skiff volume move {} --to {}", admission.claim_name(), place.node);
+            return Err(Obstacle::Refused(format!("{doubt}. To use the directory, run `{command}`")));
+        }
+        Ok(Some(place))
+    }
+
+    /// Fails if the request asks whether the directory that the volume has kept is current, and it may not be.
+    pub(super) async fn confirm_current(&self, admission: &Admission<'_>, place: &Place) -> Result<(), Obstacle> {
+        let Some(given) = admission.request.object.meta().annotation(EXPECTS_CURRENT) else { return Ok(()) };
+        let last_change = match given.parse() {
+            Ok(nanos) => Some(LastChange(nanos)),
+            Err(_) => self.last_change(place).await,
+        };
+        match self.doubt(admission, place, last_change, Use::Resumed).await? {
+            Some(doubt) => Err(Obstacle::Refused(doubt)),
+            None => Ok(()),
+        }
+    }
+
+    /// Says why the directory at `place` may be from before the newest backup, as on an older image of a disk.
+    async fn doubt(
+        &self,
+        admission: &Admission<'_>,
+        place: &Place,
+        last_change: Option<LastChange>,
+        usage: Use,
+    ) -> Result<Option<String>, Obstacle> {
+        let Some(claim) = claim_of(admission.snap, admission.volume) else { return Ok(None) };
+        match newer_backup(&self.ctx, &claim, last_change, usage).await {
+            Ok(backup) => Ok(backup.map(|backup| {
+                format!(
+                    "{place} may be older than the backup {backup}. To take the backup, run `skiff volume restore {} \
+                     --backup {backup}`",
+                    admission.claim_name()
+                )
+            })),
+            Err(error) if error.is_permanent() => Ok(Some(format!("{place} may be older than a backup: {error}"))),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
 impl Admission<'_> {
-    /// Where to look. Only a person's request looks at all: a failover cannot know that a disk was carried over.
+    fn claim_name(&self) -> String {
+        format!("{}/{}", self.request.object.key().namespace(), self.request.claim_name)
+    }
+
+    /// Returns the places to look at. Only a person's request looks at all: a failover cannot know that a disk was carried over.
     pub(super) fn survivor_places(&self, source: &Place) -> Result<Vec<Place>, Obstacle> {
         let is_wanted = match self.request.mode {
             Mode::Live => !self.request.node_name.is_empty(),
@@ -57,7 +107,7 @@ impl Admission<'_> {
         let Self { snap, volume, request, .. } = *self;
         let Some(first) = found.first() else { return Ok(None) };
 
-        let claim = format!("{}/{}", request.object.key().namespace(), request.claim_name);
+        let claim = self.claim_name();
         let backup = format!("To go back to a backup, run `skiff volume restore {claim}`");
         if let Some(other) = placement::overlapping(snap, volume, first) {
             return Err(Obstacle::Refused(format!("{first} shares files with volume {}. {backup}", other.name())));

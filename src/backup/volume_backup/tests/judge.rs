@@ -38,7 +38,7 @@ pub enum Fault {
 
 #[derive(Default)]
 pub struct Judge {
-    /// For each version but the first, the one before it.
+    /// Each version but the first has its predecessor here.
     parents: Vec<Version>,
     /// Versions with which a person has gone back, each with the one that was given up.
     replacements: Vec<(Version, Version)>,
@@ -51,8 +51,28 @@ pub struct Judge {
     pub rollbacks: usize,
     /// Copies, clones, damaged files and returns to an older snapshot. Without these and rollbacks, nothing is in doubt.
     pub disturbances: usize,
+    pub snapshots: Tally,
+    pub backups: Tally,
+    /// Retention has kept a backup that no file proves to be the site's.
+    pub has_excused_retention: bool,
+}
+
+/// A tally counts the choices that the product has made, and those that it has left to a person.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tally {
     pub answered: u64,
     pub asked: u64,
+}
+
+impl Tally {
+    pub fn add(&mut self, other: Self) {
+        self.answered += other.answered;
+        self.asked += other.asked;
+    }
+
+    fn count(&mut self, is_answered: bool) {
+        self.add(Self { answered: is_answered.into(), asked: (!is_answered).into() });
+    }
 }
 
 impl Judge {
@@ -92,8 +112,8 @@ impl Judge {
 
     pub fn check_snapshot(&mut self, destination: &Destination, chosen: Option<&SnapshotFile>) -> Result<(), Fault> {
         let Some((number, version)) = self.snapshot else { return Ok(()) };
+        self.snapshots.count(chosen.is_some());
         let Some(chosen) = chosen else { return self.check_question() };
-        self.answered += 1;
 
         let is_later = chosen.number > number
             && (self.supersedes(chosen.state.version, version) || self.newest_snapshot(destination).is_none());
@@ -103,7 +123,7 @@ impl Judge {
         Err(Fault::OlderSnapshot(chosen.saved.name.clone()))
     }
 
-    /// For a cluster that was restored from `snapshot`.
+    /// Judges the backup of a cluster that was restored from `snapshot`.
     pub fn check_backup(
         &mut self,
         destination: &Destination,
@@ -113,8 +133,8 @@ impl Judge {
         let Some(floor) = self.floor.filter(|floor| destination.listing.ids.contains(&floor.to_string())) else {
             return Ok(());
         };
+        self.backups.count(chosen.is_some());
         let Some(chosen) = chosen else { return self.check_question() };
-        self.answered += 1;
 
         let is_of_site = match chosen.author {
             Author::Site => true,
@@ -145,8 +165,13 @@ impl Judge {
         if present.any(stands_for_it) { Ok(()) } else { Err(Fault::NewestBackupDeleted) }
     }
 
-    /// After the site has run alone for many days, since the file with the number `since`.
-    pub fn check_the_past_has_expired(&self, destination: &Destination, site: &Disk, since: u64) -> Result<(), Fault> {
+    /// Judges retention after the site has run alone for many days, since the file with the number `since`.
+    pub fn check_the_past_has_expired(
+        &mut self,
+        destination: &Destination,
+        site: &Disk,
+        since: u64,
+    ) -> Result<(), Fault> {
         // Each branch of the history may keep its last snapshot, and the site its last one for a volume.
         let is_due =
             |file: &&SnapshotFile| file.number <= since && file.reason != Reason::Request && file.damage.is_none();
@@ -156,16 +181,26 @@ impl Judge {
             return Err(Fault::SnapshotsKept(kept));
         }
 
-        let mut present = destination.listing.entries.iter().map(|entry| destination.backup(&entry.id));
+        let present = destination.listing.entries.iter().map(|entry| destination.backup(&entry.id));
         let is_past = |file: &BackupFile| self.is_calm() || self.contains(site.state.version, file.version);
-        match present.find(|file| file.number <= since && is_past(file)) {
+        let kept: Vec<&BackupFile> = present.filter(|file| file.number <= since && is_past(file)).collect();
+
+        // The site has gone over to a copy, and the copy had made a backup before this one of its original. A clone of
+        // the original with changes of its own would have left the same files, so nothing proves that erasing is safe.
+        let generation =
+            |file: &BackupFile| site.state.identity.restores().iter().position(|id| *id == file.incarnation);
+        let is_beside_a_copy = |file: &BackupFile| {
+            let mut earlier = destination.backups.iter().filter(|other| other.number < file.number);
+            earlier.any(|other| other.author != Author::Site && generation(other) > generation(file))
+        };
+        self.has_excused_retention = !kept.is_empty();
+        match kept.into_iter().find(|file| !is_beside_a_copy(file)) {
             Some(file) => Err(Fault::BackupKept(file.id.clone())),
             None => Ok(()),
         }
     }
 
-    fn check_question(&mut self) -> Result<(), Fault> {
-        self.asked += 1;
+    fn check_question(&self) -> Result<(), Fault> {
         if self.is_calm() { Err(Fault::NeedlessQuestion) } else { Ok(()) }
     }
 

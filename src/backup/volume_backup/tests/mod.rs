@@ -7,7 +7,7 @@ mod judge;
 mod server;
 mod world;
 
-use judge::Fault;
+use judge::{Fault, Tally};
 use server::Rules;
 use world::World;
 
@@ -21,18 +21,20 @@ fn setting(name: &str, default: u64) -> u64 {
 #[test]
 fn a_restore_gives_the_newest_data_or_asks_and_retention_keeps_it_but_not_everything() {
     let first = setting("SKIFF_HISTORY_SEED", 0);
-    let mut answered = 0;
-    let mut asked = 0;
+    let mut snapshots = Tally::default();
+    let mut backups = Tally::default();
+    let mut excused = 0;
     let mut failures = Vec::new();
     for seed in first..first + setting("SKIFF_HISTORIES", HISTORIES) {
         let mut world = World::new(seed, Rules::Present);
         if let Err(fault) = world.run() {
             failures.push(format!("SKIFF_HISTORY_SEED={seed}: {fault}, after\n{}", world.describe()));
         }
-        answered += world.judge.answered;
-        asked += world.judge.asked;
+        excused += u64::from(world.judge.has_excused_retention);
+        snapshots.add(world.judge.snapshots);
+        backups.add(world.judge.backups);
     }
-    println!("{answered} choices were right, and {asked} were left to a person");
+    println!("choices of snapshots: {snapshots:?}; of backups: {backups:?}; excused retention: {excused}");
 
     failures.sort_by_key(String::len);
     let shortest = failures[..failures.len().min(SHOWN_MAX)].join("\n\n");

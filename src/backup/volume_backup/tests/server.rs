@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use super::judge::{Author, Version};
 use crate::catalog::{Entry, Listing};
-use crate::choice::Evidence;
+use crate::choice::{Chooser, Evidence};
+use crate::inheritance::Inheritance;
 use crate::record::{RECOVERED, Record};
 use crate::retention;
 use crate::testing::object;
@@ -34,7 +35,7 @@ thread_local! {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
     Present,
-    /// Those of version 0.4.0: a server does not look at its destination, and the highest revision wins.
+    /// As in version 0.4.0, a server does not look at its destination, and the highest revision wins.
     RevisionAlone,
 }
 
@@ -57,10 +58,13 @@ pub struct State {
     pub identity: Rc<Identity>,
     pub revision: u64,
     pub records: Rc<Vec<Record>>,
+    pub inheritance: Inheritance,
+    /// The IDs of the backups that the objects of restores name.
+    pub used: Vec<String>,
     pub version: Version,
 }
 
-/// What an image of a server's disk has.
+/// An image of a server's disk has all of this.
 #[derive(Clone)]
 pub struct Disk {
     pub state: State,
@@ -68,7 +72,7 @@ pub struct Disk {
     pub node: &'static str,
     pub ledger: Ledger,
     pub journal: Journal,
-    /// For the judge: the number of the last backup of the data in the volume.
+    /// Only the judge reads this number of the last backup of the data in the volume.
     pub last_backup: Option<u64>,
 }
 
@@ -77,12 +81,12 @@ pub struct SnapshotFile {
     pub state: State,
     pub reason: Reason,
     pub damage: Option<Damage>,
-    /// For the judge, like `author`: files are numbered in the order in which they were written.
+    /// Only the judge reads this and `author`. Files are numbered in the order in which they were written.
     pub number: u64,
     pub author: Author,
 }
 
-/// What only the judge knows of a backup.
+/// Only the judge knows these facts about a backup.
 #[derive(Clone, Debug)]
 pub struct BackupFile {
     pub id: String,
@@ -98,7 +102,7 @@ pub struct Destination {
     pub retention: Retention,
     pub snapshots: Vec<SnapshotFile>,
     pub listing: Listing,
-    /// Also those that are gone.
+    /// This list includes the backups that are gone.
     pub backups: Vec<BackupFile>,
     /// Stands for the random numbers of production.
     pub counter: u64,
@@ -127,6 +131,11 @@ impl Reason {
 impl State {
     pub fn lineage(&self) -> Lineage {
         Lineage::at(&self.identity, Revision(self.revision))
+    }
+
+    /// The leader does this soon after each incarnation has begun.
+    pub fn settle(&mut self, listing: &Listing) {
+        self.inheritance.settle(&self.identity, self.records.iter(), listing);
     }
 
     fn ended(&self) -> Identity {
@@ -190,8 +199,9 @@ impl Destination {
     }
 
     /// The backup that a restore takes in a cluster with `state`, or `None` if it asks.
-    pub fn choose_backup(&self, state: &State, now: Timestamp) -> Option<&BackupFile> {
-        let evidence = Evidence { listing: &self.listing, records: &state.records, identity: &state.identity, now };
+    pub fn choose_backup(&self, state: &State, chooser: Chooser, now: Timestamp) -> Option<&BackupFile> {
+        let State { identity, records, inheritance, used, .. } = state;
+        let evidence = Evidence { listing: &self.listing, records, identity, inheritance, chooser, used, now };
         let entry = CLAIM.with(|claim| evidence.default_backup(claim)).ok()??;
         Some(self.backup(&entry.id))
     }
@@ -214,7 +224,7 @@ impl Destination {
 }
 
 impl Server<'_> {
-    /// As `Backup::look`.
+    /// Mirrors `Backup::look`.
     pub fn look(&mut self) -> Survey {
         if self.destination.rules == Rules::RevisionAlone {
             return Survey::default();
@@ -226,11 +236,11 @@ impl Server<'_> {
             self.disk.begin_incarnation(&ended, self.destination.next_number());
             self.disk.state.revision += 1;
         }
-        survey.witness(&self.disk.state.lineage(), &mut self.disk.journal);
+        survey.witness(&self.disk.state.lineage(), self.disk.member, &mut self.disk.journal);
         survey
     }
 
-    /// As `Backup::take_into`, with the retention that follows it.
+    /// Mirrors `Backup::take_into`, with the retention that follows it.
     pub fn save(&mut self, reason: Reason) {
         let survey = self.look();
         let Self { disk, destination, author, now, .. } = self;
@@ -270,12 +280,13 @@ impl Server<'_> {
         }
     }
 
-    /// As the runner and the maintenance of the leader. `node_time` is by the clock of the volume's node.
+    /// Mirrors the runner and the maintenance of the leader. `node_time` is by the clock of the volume's node.
     pub fn back_up(&mut self, node_time: Timestamp) {
         let survey = self.look();
         if self.destination.rules == Rules::Present && !survey.records(&self.disk.state.lineage()) {
             self.save(Reason::VolumeChange);
         }
+        self.disk.state.settle(&self.destination.listing);
 
         let number = self.destination.next_number();
         let State { identity, records, version, .. } = &mut self.disk.state;
@@ -307,7 +318,7 @@ impl Server<'_> {
         self.apply_retention();
     }
 
-    /// As `Maintenance::update_objects`.
+    /// Mirrors `Maintenance::update_objects`.
     pub fn update_records(&mut self) {
         let State { identity, records, .. } = &mut self.disk.state;
         let listing = &self.destination.listing;

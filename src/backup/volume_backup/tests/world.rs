@@ -5,6 +5,8 @@ use std::rc::Rc;
 use super::judge::{Author, Fault, Judge, Version};
 use super::server::{Damage, Destination, Disk, Reason, Rules, Server, State};
 use crate::catalog::Listing;
+use crate::choice::Chooser;
+use crate::inheritance::Inheritance;
 use crate::testing::identity;
 use skiff_backup::journal::QUIET_DAYS;
 use skiff_backup::repositories::Retention;
@@ -44,7 +46,7 @@ enum Event {
     RemoveRival,
 }
 
-/// What any server does, each as often as it is listed.
+/// Any server does these things, each as often as it is listed.
 const WORK: [Event; 12] = [
     Event::Write,
     Event::Write,
@@ -79,7 +81,7 @@ struct Machine {
     clock_error: i64,
     node_clock_error: i64,
     started: u64,
-    /// How many events a rival has had.
+    /// A rival has saved so many times.
     age: usize,
 }
 
@@ -108,10 +110,16 @@ impl Machine {
 
 impl World {
     pub fn new(seed: u64, rules: Rules) -> Self {
-        let state =
-            State { identity: Rc::new(identity("")), revision: 1, records: Rc::default(), version: Version::default() };
-        let disk = Disk::new(state, 0);
-        let destination = Destination {
+        let state = State {
+            identity: Rc::new(identity("")),
+            revision: 1,
+            records: Rc::default(),
+            inheritance: Inheritance::default(),
+            used: Vec::new(),
+            version: Version::default(),
+        };
+        let mut site = Machine::new(Disk::new(state, 0), Author::Site);
+        let mut destination = Destination {
             rules,
             keep: [1, 2, 5][(seed % 3) as usize],
             retention: Retention { last: [1, 3][(seed % 2) as usize], daily: 2, ..Retention::default() },
@@ -120,12 +128,13 @@ impl World {
             backups: Vec::new(),
             counter: 0,
         };
+        start(&mut site, &mut destination, START);
         Self {
             judge: Judge::default(),
             random: seed,
             secs: START,
-            image: disk.clone(),
-            site: Machine::new(disk, Author::Site),
+            image: site.disk.clone(),
+            site,
             rival: None,
             destination,
             log: Vec::new(),
@@ -224,6 +233,9 @@ impl World {
             _ => (),
         }
 
+        // A snapshot that has begun an incarnation lacks the note of that incarnation.
+        machine.disk.state.settle(&self.destination.listing);
+
         // A copy that saves alone for a week has become the site.
         machine.age += usize::from(matches!(event, Event::Snapshot(_) | Event::Backup | Event::Move));
         self.rival.take_if(|rival| rival.age + 1 >= QUIET_DAYS);
@@ -307,8 +319,12 @@ impl World {
 
         let mut disk = Disk::new(snapshot.state.clone(), id);
         disk.restore(&snapshot.state, id);
-        let backup = self.destination.choose_backup(&disk.state, Timestamp::from_secs(self.secs));
+        disk.state.settle(&self.destination.listing);
+
+        let chooser = if chosen.is_some() { Chooser::Command } else { Chooser::Person };
+        let backup = self.destination.choose_backup(&disk.state, chooser, Timestamp::from_secs(self.secs));
         self.judge.check_backup(&self.destination, snapshot, backup)?;
+        disk.state.used.extend(backup.map(|backup| backup.id.clone()));
         disk.last_backup = backup.map(|backup| backup.number);
         Ok(Some(disk))
     }
@@ -342,5 +358,6 @@ fn start(machine: &mut Machine, destination: &mut Destination, secs: i64) {
     machine.started = destination.counter;
     let mut server = machine.server(destination, secs);
     server.look();
+    server.disk.state.settle(&server.destination.listing);
     server.update_records();
 }

@@ -18,6 +18,7 @@ use skiff_object::Timestamp;
 use skiff_restic::{BackupOptions, Summary};
 use skiff_volume_api::backups::{Consistency, Progress};
 use skiff_volume_api::jobs::{BackupJob, BackupResult, JobState, LINKS_TAG};
+use skiff_volume_api::last_change::{LAST_CHANGE_TAG, LastChange};
 use skiff_volumes::backup::{Abilities, Omissions, Source, Staging};
 
 /// Shorter than the life of any pod.
@@ -54,6 +55,7 @@ pub(super) struct Backup<'a> {
     pub start_time: Timestamp,
     hole_bytes: u64,
     link_bytes: u64,
+    last_change: Option<LastChange>,
     preparation: Preparation,
 }
 
@@ -139,11 +141,13 @@ impl<'a> Backup<'a> {
         let inspected = source.clone();
         let mut hole_bytes = 0;
         let mut link_bytes = 0;
+        let mut last_change = None;
         match Scope::blocking(move || Omissions::of(&inspected)).await {
             Ok(omissions) => {
                 notes.warnings.extend(omissions.warnings(abilities));
                 hole_bytes = omissions.hole_bytes();
                 link_bytes = omissions.link_bytes();
+                last_change = Some(omissions.last_change());
             }
             Err(error) => notes.warnings.push(format!("cannot tell whether the backup lacks something: {error}")),
         }
@@ -151,7 +155,8 @@ impl<'a> Backup<'a> {
         let start_time = run.ctx.now();
         let synced = source.clone();
         blocking("sync", &job.path, move || synced.sync()).await?;
-        Ok(Self { run, job, source, start_time, hole_bytes, link_bytes, preparation: Preparation::Incomplete })
+        let preparation = Preparation::Incomplete;
+        Ok(Self { run, job, source, start_time, hole_bytes, link_bytes, last_change, preparation })
     }
 
     async fn after_pre_hooks(
@@ -278,6 +283,7 @@ impl<'a> Backup<'a> {
         if self.link_bytes > 0 {
             tags.push(format!("{LINKS_TAG}{}", self.link_bytes));
         }
+        tags.extend(self.last_change.map(|LastChange(nanos)| format!("{LAST_CHANGE_TAG}{nanos}")));
         BackupOptions {
             tags,
             shared: None,

@@ -5,12 +5,13 @@
 use std::io;
 use std::path::Path;
 
+use super::staging::TMPFS;
 use crate::disk::{Disk, Size};
 use crate::{copies, old_directories};
 use skiff_base::beneath::Dir;
-use skiff_base::room::disk_floor;
+use skiff_base::room::{disk_floor, spare_memory_bytes};
 
-/// What is left free if possible on a disk for which no pod is evicted.
+/// This share is left free if possible on a disk for which no pod is evicted.
 const SPARED_PERCENT: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub struct Room {
 }
 
 impl Room {
-    /// Without regard to old directories.
+    /// Measures the room without regard to old directories.
     pub fn of(dir: &Dir) -> io::Result<Self> {
         let disk = disk_of(dir)?;
         Ok(Self::on(&disk, reserve_of_pods(dir, &disk)))
@@ -82,7 +83,14 @@ impl Room {
 }
 
 fn disk_of(dir: &Dir) -> io::Result<Disk> {
-    Disk::of(&dir.handle()).ok_or_else(|| io::Error::other("cannot measure the volume's disk"))
+    let disk = Disk::of(&dir.handle()).ok_or_else(|| io::Error::other("cannot measure the volume's disk"))?;
+    if rustix::fs::fstatfs(dir)?.f_type as u32 != TMPFS {
+        return Ok(disk);
+    }
+
+    // The files of a tmpfs are memory, whatever size it was mounted with.
+    let available_bytes = disk.available_bytes.min(spare_memory_bytes());
+    Ok(Disk { available_bytes, ..disk })
 }
 
 /// Btrfs does not count inodes.

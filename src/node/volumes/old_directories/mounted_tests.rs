@@ -90,6 +90,24 @@ fn a_release_erases_only_its_own_directory_and_only_from_nine_tenths_of_the_disk
 }
 
 #[test]
+fn a_release_on_the_nodes_disk_waits_for_restic_instead_of_stopping_it() {
+    with_own_mounts(|root| {
+        let site = Site::new(root, "disk");
+        let site = Site { state: site.disk.join("state"), ..site };
+        let old = site.retired("a", 100);
+        site.volume("live", 820);
+
+        let restic = room::Chore::begin(Kind::Restic, &site.state);
+        release(&site.state, &old).unwrap();
+        assert!(old.exists() && restic.shortage().is_none());
+
+        drop(restic);
+        release(&site.state, &old).unwrap();
+        assert!(!old.exists());
+    });
+}
+
+#[test]
 fn a_disk_is_short_of_inodes_too() {
     with_own_mounts(|root| {
         let site = Site::new(root, "disk");

@@ -30,7 +30,7 @@ const LIVE_PASSES_MAX: usize = 3;
 /// The frozen pass copies this in a fraction of a second.
 const SMALL_REST: Size = Size { bytes: 64 << 20, inodes: 1000 };
 /// It sets no time when a page is written through a mapping.
-const TMPFS: u32 = 0x0102_1994;
+pub(super) const TMPFS: u32 = 0x0102_1994;
 
 pub struct Staging {
     /// Only root may enter it. The copy lies below, since that has the volume's owner and mode.
