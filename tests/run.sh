@@ -13,7 +13,7 @@
 #   tests/run.sh vm [STEP]...      the installation on emulated Debian machines: these steps and what they need, or all, in 90 minutes
 #   tests/run.sh tutorials         the commands of docs/tutorials on emulated machines; with names of pages, only those
 #   tests/run.sh checks [GROUP]... the acceptance checks in tests/cluster/checks
-#   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/soak.md
+#   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/development/soak.md
 #   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
 #
 # SKIFF_BINARY names a binary to test instead of building one; quick, lint and coverage ignore it. SKIFF_RUNTIME_SHIM names a
@@ -189,11 +189,11 @@ short_soak() {
   fi
 }
 
-# Nodes evict their pods and refuse copies below 5 %, so on such a disk most tests would wait for their timeouts.
+# Nodes evict their pods below 5 %, and refuse backups a little earlier. On such a disk, tests would wait for their timeouts.
 has_disk_space() {
   local size free
   read -r size free < <(df --output=size,avail "${TMPDIR:-/tmp}" | tail -n 1)
-  [ $((free * 100)) -gt $((size * 5)) ] || { echo "less than 5 % of the disk of ${TMPDIR:-/tmp} is free: make room" >&2; false; }
+  [ $((free * 100)) -gt $((size * 7)) ] || { echo "less than 7 % of the disk of ${TMPDIR:-/tmp} is free: make room" >&2; false; }
 }
 
 coverage() {
