@@ -41,7 +41,7 @@ const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 /// The `service-proxy-name` of the Services whose addresses the proxy serves.
 pub const PROXY_NAME: &str = super::COMPONENT;
 
-/// Tells of the ports that the proxy serves, once they are known.
+/// Publishes the ports that the proxy serves, once they are known.
 pub type Ports = watch::Sender<Option<BTreeSet<u16>>>;
 
 /// Dependencies of the proxy on a node.

@@ -29,7 +29,7 @@ pub(crate) fn installed() -> Option<ServiceCommand> {
 }
 
 impl ServiceCommand {
-    /// By the names of the server's flags. The files of the server are not among them.
+    /// Returns the settings of the service by the names of the server's flags, without those of its files.
     pub(crate) fn settings(&self, cli: &Command) -> Settings {
         let mut settings = Settings::new();
         let Some(server) = cli.find_subcommand("server") else { return settings };

@@ -14,7 +14,7 @@ use skiff_base::service::Scope;
 use skiff_config::ServerConfig;
 
 const ANSWER_LIFETIME: Duration = Duration::from_secs(20);
-/// The report does not wait longer. A later answer is for the next report.
+/// A report waits this long for the bucket. A later answer appears in the next report.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Bucket {
@@ -26,7 +26,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// `None` if neither snapshots nor volume backups go to a bucket.
+    /// Returns `None` if neither snapshots nor volume backups go to a bucket.
     pub fn of(config: &ServerConfig) -> Option<Self> {
         let of_volumes = config.volume_backups.as_ref().and_then(|backups| match &backups.destination {
             Destination::S3(bucket) => Some(bucket),

@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::share_space;
 
-/// For the chores of one kind to give back their space.
+/// The chores of one kind get this long to give back their space.
 const CLEARING_TIME_MAX: Duration = Duration::from_secs(30);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 static CHORES: Mutex<Vec<Arc<Entry>>> = Mutex::new(Vec::new());
-/// A server has two.
+/// These are restic's caches, each with the function that empties it. A server has two.
 static CACHES: Mutex<Vec<(PathBuf, EmptyCache)>> = Mutex::new(Vec::new());
 /// When the last chore that used memory has ended.
 static MEMORY_USED_AT: Mutex<Option<Instant>> = Mutex::new(None);
@@ -25,14 +25,14 @@ static CHANGED: Notify = Notify::const_new();
 
 type EmptyCache = fn(&Path);
 
-/// In the order in which they give up their disk space.
+/// The kinds of chores are listed in the order in which they give up their disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// The temporary files of a backup, which can do without them.
     Staging,
     /// restic with its cache and its temporary files, unless it restores.
     Restic,
-    /// What will be a volume: a clone, a move or a restore.
+    /// A clone, a move or a restore writes what will be a volume.
     Copy,
     Image,
 }
@@ -84,7 +84,7 @@ impl Chore {
         CHANGED.notify_waiters();
     }
 
-    /// `None` until it has to stop.
+    /// Returns why the chore has to stop, or `None` while it may go on.
     pub fn shortage(&self) -> Option<Shortage> {
         self.0.shortage.get().copied()
     }
@@ -132,7 +132,7 @@ pub fn is_idle() -> bool {
     CHORES.lock().is_empty()
 }
 
-/// For each chore that uses much memory, its process. The runtime unpacks images itself.
+/// Returns the process of each chore that uses much memory. An unpacking has none, since the runtime does that work.
 pub fn memory_users() -> Vec<Option<i32>> {
     all().iter().filter(|entry| entry.uses_memory()).map(|entry| *entry.process.lock()).collect()
 }
@@ -196,7 +196,7 @@ pub fn clear_disk(dir: &Path, last: Kind, is_short: &dyn Fn() -> bool) -> bool {
     is_clear || !is_short()
 }
 
-/// A copy, so that a disk that hangs holds no lock.
+/// Returns a copy of the list, so that no lock is held while a disk hangs.
 fn all() -> Vec<Arc<Entry>> {
     CHORES.lock().clone()
 }

@@ -1,4 +1,4 @@
-//! The memory and the disk space that skiff's own work leaves to pods. See `docs/design/pressure.md`.
+//! The memory and the disk space that skiff's own work leaves to pods. See `docs/development/design/pressure.md`.
 //!
 //! The kubelet publishes its eviction thresholds here as [`Floors`], and all work that takes much room registers as a
 //! [`Chore`]. Both belong to the process, since the parts of a server share one machine. Without a kubelet there is no floor.
@@ -23,12 +23,12 @@ const MEMORY_POLL_PERIOD: Duration = Duration::from_millis(500);
 
 static FLOORS: Mutex<Floors> = Mutex::new(Floors { memory_bytes: 0, disks: Vec::new(), image_dir: None });
 
-/// With less than this free, the node reports pressure and evicts pods.
+/// With less free than these amounts, the node reports pressure and evicts pods.
 #[derive(Clone, Debug, Default)]
 pub struct Floors {
-    /// Of `MemAvailable`; 0 without a threshold.
+    /// The floor of `MemAvailable`, which is 0 if there is no threshold.
     pub memory_bytes: u64,
-    /// By a directory on the disk.
+    /// Each disk is named by one of its directories.
     pub disks: Vec<(PathBuf, DiskFloor)>,
     /// Where the runtime unpacks images.
     pub image_dir: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub async fn wait_for_memory(bytes: u64, limit: Duration) -> bool {
     tokio::time::timeout(limit, spare).await.is_ok()
 }
 
-/// `None` if no pod is evicted for the disk of `dir`.
+/// Returns the floor of the disk of `dir`, or `None` if no pod is evicted for that disk.
 pub fn disk_floor(dir: &Path) -> Option<DiskFloor> {
     let disks = FLOORS.lock().disks.clone();
     let floors = disks.into_iter().filter(|(watched, _)| share_space(watched, dir)).map(|(_, floor)| floor);

@@ -48,7 +48,7 @@ pub type Obstacles = BTreeMap<IpAddr, Obstacle>;
 /// What is wrong with a floating address, as one machine sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// By the machine with this hardware address.
+    /// The machine with this hardware address uses the address.
     InUse(String),
     OwnAddress,
     EndOfNetwork,

@@ -14,15 +14,16 @@ use skiff_base::service::Scope;
 use skiff_volumes::disk::Disk;
 use skiff_volumes::operations;
 
-/// While there is such work. It can fill a small disk between two looks of the eviction loop.
+/// The disks are read this often while a chore runs, because it can fill a small disk between two passes of the
+/// eviction loop.
 const DISK_LOOK_PERIOD: Duration = Duration::from_millis(250);
 const SWEEP_TIME_MAX: Duration = Duration::from_secs(30);
-/// From a stop for memory to the end of the work, and from there until `MemAvailable` shows it.
+/// A chore that is stopped for memory gets this long to end.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 const STOP_POLL_PERIOD: Duration = Duration::from_millis(100);
 pub(super) const SETTLE: Duration = Duration::from_secs(2);
 
-/// Tells that work what it has to leave free. A disk may grow, so this is repeated.
+/// Tells the chores what they have to leave free. A disk may grow, so this is repeated.
 pub(crate) fn publish_floors(ctx: &Context) {
     let is_pressed = ctx.pressures.at(ctx.clock.elapsed()).disk;
     let least = |signal: &Signal, capacity: u64| {
@@ -43,7 +44,7 @@ pub(crate) fn publish_floors(ctx: &Context) {
     room::publish(Floors { memory_bytes, disks, image_dir: Some(ctx.image_dir.clone()) });
 }
 
-/// Sleeps while there is no such work.
+/// Stops chores before they fill a disk. It sleeps while there are none.
 pub(super) async fn watch_disks(ctx: &Context, pods: &Pods, collector: &Collector) {
     loop {
         let changed = room::changed();
@@ -82,7 +83,7 @@ pub(super) async fn clear_disks(ctx: &Context, pods: &Pods, collector: &Collecto
     }
 }
 
-/// Returns when the machine's memory, if it is short, no longer includes that of such work.
+/// Stops the chores if memory is short, and returns when their memory is free.
 pub(super) async fn clear_memory(ctx: &Context, pods: &Pods) {
     let policy = &ctx.config.settings.eviction;
     let is_pressed = ctx.pressures.at(ctx.clock.elapsed()).memory;

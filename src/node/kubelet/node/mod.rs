@@ -89,7 +89,7 @@ struct StatusState {
     written_at: Option<Duration>,
     was_ready: Option<bool>,
     was_cordoned: bool,
-    /// Of the Node, until its absence has been explained.
+    /// The last revision of the Node, which is kept until its absence has been explained.
     revision: Option<Revision>,
     /// Notified when the cluster has taken the node for unreachable.
     missed: Arc<Notify>,

@@ -30,7 +30,7 @@ pub(super) fn may_refuse(ctx: &Context, pod: &NodePod, container: &Container) ->
         && shim_of_node(config.settings.containerd.shim.as_ref(), &config.data_dir) == Ok(None)
 }
 
-/// `handler` is empty for the default.
+/// Refuses a container whose mount options its runtime would drop. `handler` is empty for the default runtime.
 pub(super) async fn check(ctx: &Context, pod: &NodePod, container: &Container, handler: &str) -> Result<(), CrunError> {
     let is_crun = match (handler, ctx.config.given.runtime(ctx.config.default_runtime)) {
         ("", Some(configured)) => configured == CRUN,

@@ -28,14 +28,14 @@ pub(super) struct RuntimeStart {
     changed_at: (i64, i64),
 }
 
-/// Completes the looks of one worker.
+/// Adds the containers that the runtime hides to what one pod worker observes.
 #[derive(Default)]
 pub(super) struct Finder {
     /// Only a start of containerd hides containers. A later record that CRI lacks is of a container that is being created.
     surveyed: Option<RuntimeStart>,
     /// The IDs of the containers that this start has hidden, and that still have a record.
     hidden: HashSet<String>,
-    /// The IDs of the containers that it has added.
+    /// The IDs of the hidden containers that were added to the last observation.
     added: HashSet<String>,
 }
 
@@ -47,7 +47,7 @@ impl RuntimeStart {
 }
 
 impl Finder {
-    /// Leaves what the runtime has said itself, so that a container which it finds again is read again.
+    /// Keeps only what the runtime has reported itself, so that a container which it finds again is read again.
     pub fn without_added(&self, mut seen: Seen) -> Seen {
         seen.instances.retain(|instance| !self.added.contains(&instance.id));
         seen
@@ -199,7 +199,7 @@ pub(super) fn unknown(id: String, name: String, attempt: u32, sandbox_id: String
     }
 }
 
-/// Each of `unlisted` comes with whether it may run.
+/// Adds the `unlisted` containers to `seen`. The flag of each says whether it may run.
 fn add(pod: &NodePod, unlisted: Vec<(Instance, bool)>, before: &Seen, seen: &mut Seen, now: Timestamp) {
     let listed = seen.instances.len();
     seen.instances.extend(unlisted.iter().map(|(instance, _)| instance.clone()));

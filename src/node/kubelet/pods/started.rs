@@ -15,7 +15,7 @@ use skiff_cri::paths::Paths;
 use skiff_object::Timestamp;
 use skiff_pod::spec::{Container, NodePod};
 
-/// In the pod's directory. It has a file for each such container, with its last run.
+/// This folder of the pod's directory has a file for each recorded container, with its last run.
 const DIR: &str = "started";
 
 #[derive(Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub(super) fn read(paths: &Paths, pod: &NodePod) -> Vec<Instance> {
     runs(paths, pod).map(instance).collect()
 }
 
-/// For a container that the kubelet removes itself.
+/// Drops the record of a container that the kubelet removes itself.
 pub(super) fn forget(paths: &Paths, pod: &NodePod, id: &str) {
     for (container, _) in runs(paths, pod).filter(|(_, run)| run.id == id) {
         // The next look finds a record that has stayed, and its removal is tried again.

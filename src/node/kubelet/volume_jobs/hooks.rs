@@ -62,7 +62,7 @@ pub(super) enum Preparation {
 }
 
 impl Preparation {
-    /// After the pre hook of a pod with these annotations has succeeded.
+    /// Returns what a successful pre hook has done, according to the annotations of its pod.
     fn by_hook(annotations: &StringMap) -> Self {
         if annotations.get(REPLACES_FREEZE) == Some("true") { Self::ReplacesFreeze } else { Self::Done }
     }

@@ -18,7 +18,7 @@ use skiff_object::{StringMap, Timestamp, Tree, TreePath};
 /// The extension in which CRI keeps what it was asked to create.
 const METADATA: &str = "io.cri-containerd.container.metadata";
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// From SIGKILL to the end of a task.
+/// A task gets this long to end after SIGKILL.
 const KILL_LIMIT: Duration = Duration::from_secs(30);
 
 /// A container that CRI has created. Fields are empty if its metadata is damaged.

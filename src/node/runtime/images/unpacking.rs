@@ -7,7 +7,7 @@ use super::context::Context;
 use crate::containerd::store::{ImageError, Store};
 use skiff_base::room::{self, Chore, Kind, Shortage};
 
-/// A little longer than the kubelet takes to notice a shortage and to cure it.
+/// An unpacking waits this long for room, which is a little longer than the kubelet takes to cure a shortage.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// containerd goes on with a cancelled call for a moment.
@@ -16,12 +16,13 @@ const CANCELLATION_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Unpacking {
     chore: Chore,
     dir: PathBuf,
-    /// Then a shortage at the end is not its doing.
+    /// If the disk was short at the beginning, a shortage at the end is not the fault of this image.
     began_short: bool,
 }
 
 impl Unpacking {
-    /// A lasting lack of memory does not prevent it: a critical pod may wait for the image.
+    /// Waits for room and registers the chore. It begins despite a lasting lack of memory, since a critical pod may
+    /// wait for the image.
     pub async fn begin(ctx: &Context) -> Self {
         room::wait_for_memory(1, WAIT_MAX).await;
         let dir = room::image_dir().unwrap_or_else(|| ctx.data_dir.clone());
