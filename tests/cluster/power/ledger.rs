@@ -9,6 +9,7 @@ use skiff::client::{Client, DeleteOptions};
 use skiff::object::kind::CONFIG_MAP;
 use skiff::object::tree::json;
 use skiff::object::{Key, Options, Reason, Tree};
+use skiff_harness::wait;
 
 use super::READY_MAX;
 
@@ -63,7 +64,9 @@ impl Ledger {
     /// Checks that every object has its acknowledged value or a later attempted one, and that deleted objects are gone.
     /// Must not run concurrently with writes.
     pub async fn check(&self, client: &Client) {
-        let list = client.list(&CONFIG_MAP, "default", Options::default()).await.expect("a list");
+        // A server refuses to read during an election, which a busy machine can cause at any time.
+        let read = async || client.list(&CONFIG_MAP, "default", Options::default()).await.map_err(|it| it.to_string());
+        let list = wait::DEFAULT.until_ok("a list", read).await;
         let number = |tree: Tree| tree["data"]["v"].as_str()?.parse::<u64>().ok();
         let items = list.items.iter();
         let there: BTreeMap<String, u64> =
