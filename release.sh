@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a release into a directory that a web server can publish as it is. See docs/releasing.md.
+# Builds a release into a directory that a web server can publish as it is. See docs/development/releasing.md.
 #
 #   ./release.sh [OPTION...]
 #

@@ -1,4 +1,4 @@
-"""Appends the container runtime to skiff's executable. docs/design/host.md describes the format.
+"""Appends the container runtime to skiff's executable. docs/development/design/host.md describes the format.
 
 The programs come from a root file system, with their loader and libraries. Each gets room for the path of that loader and of
 the libraries, which skiff fills in when it unpacks them. The same input and SOURCE_DATE_EPOCH give the same bytes.
@@ -104,7 +104,7 @@ def has_overlapping_segments(file: Path) -> bool:
 
 def adapt_containerd(content: bytes) -> bytes:
     if b"github.com/containerd/containerd/v2" not in content:
-        print("[release] warning: this containerd is older than version 2; docs/releasing.md says what it lacks", file=sys.stderr)
+        print("[release] warning: this containerd is older than version 2; see docs/development/releasing.md", file=sys.stderr)
     if content.count(CNI_CACHE) != 1:
         sys.exit(f"containerd names {CNI_CACHE.decode()} {content.count(CNI_CACHE)} times, not once: check where it keeps CNI results")
     return content.replace(CNI_CACHE, CNI_CACHE_IN_RUN)

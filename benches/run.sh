@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# benches/run.sh [BINARY] - the figures of docs/performance.md, on this machine, as a table.
+# benches/run.sh [BINARY] - the figures of docs/reference/performance.md, on this machine, as a table.
 #
 # Runs a server with its node in a data directory of its own (root, containerd, kubectl needed).
 # IDLE is how many seconds the idle figures are taken over (120).

@@ -24,7 +24,8 @@ macro_rules! no_huge_pages {
     };
 }
 
-/// jemalloc reads this C string before `main`; `_RJEM_MALLOC_CONF` overrides it. `docs/design/memory.md` has the reasons.
+/// jemalloc reads this C string before `main`; `_RJEM_MALLOC_CONF` overrides it. `docs/development/design/memory.md`
+/// has the reasons.
 #[expect(unsafe_code, reason = "jemalloc finds its settings by the name of the symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_SETTINGS: &u8 = &concat!(

@@ -472,7 +472,7 @@ fn the_tests_that_cover_advisories_exist() {
         tests.extend(marked.filter_map(|pair| pair[1].split("fn ").nth(1)?.split('(').next()));
     }
 
-    let page = fs::read_to_string(root().join("docs/advisories.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/development/advisories.md")).unwrap();
     let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| CVE-")).collect();
     assert!(!rows.is_empty());
 

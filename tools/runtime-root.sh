@@ -37,6 +37,6 @@ unpack() {
 if [ -n "${SKIFF_RUNTIME_SUITE:-}" ]; then
   unpack "$SKIFF_RUNTIME_SUITE"
 elif ! unpack forky; then
-  echo "taking containerd 1.7 from trixie instead; docs/releasing.md says what it lacks" >&2
+  echo "taking containerd 1.7 from trixie instead; docs/development/releasing.md says what it lacks" >&2
   unpack trixie
 fi

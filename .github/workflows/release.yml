@@ -1,4 +1,4 @@
-# Builds the directory to publish. Requires the variable RELEASE_URL and the secret RELEASE_KEY: see docs/releasing.md.
+# Builds the directory to publish. Requires the variable RELEASE_URL and the secret RELEASE_KEY: see docs/development/releasing.md.
 name: release
 on:
   push:

@@ -30,7 +30,7 @@ def check(build: Build, folder: Path) -> None:
             problems.append(f"{path} exports the whole module {'::'.join(key.path)}: list its items")
 
     if problems:
-        sys.exit("\n".join([*problems, "The library differs from its releases: see docs/adding.md#the-released-library"]))
+        sys.exit("\n".join([*problems, "The library differs from its releases: see docs/development/adding.md#the-released-library"]))
     print(f"the library keeps its {len(released)} released paths, and has no others")
 
 

@@ -99,7 +99,7 @@ pub fn beside_docker(m: &Machine) {
     let neighbour = "curl -fsS -m 20 http://10.77.0.1:8088/hostname && docker exec neighbour true \
                      && docker inspect -f '{{.State.Pid}}' neighbour && iptables -t nat -S";
     let before = m.wait(neighbour);
-    // The remedy of docs/networking.md.
+    // The remedy of docs/tasks/networking.md.
     m.run("for end in -s -d; do iptables -I DOCKER-USER $end 10.42.0.0/16 -j ACCEPT; done");
 
     provide_image(m);

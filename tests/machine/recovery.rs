@@ -49,7 +49,7 @@ pub fn full_disk(server: &Machine) {
     server.wait("kubectl create configmap written || kubectl get configmap written");
 }
 
-/// The procedure of `docs/backup.md` on a new machine. The agent and the old kubeconfig keep working, untouched.
+/// The procedure of `docs/tasks/backup.md` on a new machine. The agent and the old kubeconfig keep working, untouched.
 pub fn lost_server(server: &Machine) {
     let before = server.run(CONTAINER);
     let token = server.run("skiff token");

@@ -1,5 +1,6 @@
-//! Every function that erases, overwrites, formats or unmounts is on one of two lists: `docs/design/erasure.md` with its
-//! proof and its test, or `scratch.txt` if it touches nothing of a user's.
+//! Every function that erases, overwrites, formats or unmounts is on one of two lists:
+//! `docs/development/design/erasure.md` with its proof and its test, or `scratch.txt` if it touches nothing of a
+//! user's.
 //!
 //! The rule reads text. It finds the calls below, not a new wrapper's callers: add such a wrapper to [`CALLS`].
 
@@ -9,7 +10,7 @@ use std::path::Path;
 
 use super::{Source, report, root, sources};
 
-const PAGE: &str = "docs/design/erasure.md";
+const PAGE: &str = "docs/development/design/erasure.md";
 const SCRATCH: &str = "tests/tidy/scratch.txt";
 
 /// Scripts that run on users' machines, besides those in `src/`.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# append-shim.sh BINARY SHIM OUTPUT - writes skiff's executable with its shim appended. docs/design/host.md describes the format.
+# append-shim.sh BINARY SHIM OUTPUT - writes skiff's executable with its shim appended. docs/development/design/host.md describes the format.
 set -eu
 [ $# = 3 ] || { sed -n '2s/^# //p' "$0" >&2; exit 2; }
 

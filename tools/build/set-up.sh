@@ -3,7 +3,7 @@
 # Prepares a machine for a build from source. install.sh sources this file after rust.sh, and provides `say`, `fail`, `have`,
 # `transfer` and `install_packages`.
 
-# These figures describe a first build of build.sh. docs/performance.md has the method.
+# These figures describe a first build of build.sh. docs/reference/performance.md has the method.
 build_cpu_minutes=48
 build_disk_mb=2500
 toolchain_disk_mb=1000

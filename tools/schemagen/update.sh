@@ -2,7 +2,7 @@
 # update.sh KUBERNETES_TREE - regenerates all tables that skiff takes from a Kubernetes release.
 #
 # KUBERNETES_TREE is the unpacked source of the release, such as the tag v1.37.0 of kubernetes/kubernetes. Needs Python 3
-# with PyYAML. docs/upgrading-kubernetes.md has the steps before and after it.
+# with PyYAML. docs/development/upgrading-kubernetes.md has the steps before and after it.
 set -eu
 tree=$(cd "${1:?"usage: $0 KUBERNETES_TREE"}" && pwd)
 cd "$(dirname "$0")/../.."

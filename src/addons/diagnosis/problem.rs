@@ -1,4 +1,4 @@
-//! The result of a diagnosis. `docs/status.md` describes its JSON.
+//! The result of a diagnosis. `docs/tasks/status.md` describes its JSON.
 
 use serde::{Deserialize, Serialize};
 

@@ -50,7 +50,7 @@ pub fn of_ingress(reader: &Reader<'_>, ingress: &ObjectRef) -> Option<Problem> {
     let verdict = reader.objects.verdicts.get(ingress.key());
     let faults = verdict.map_or(&[][..], |verdict| &verdict.faults);
     let of_fault = |(reason, message): &(&str, String)| {
-        let remedy = "Correct what the message names. docs/ingress.md lists what the built-in ingress supports.";
+        let remedy = "Correct what the message names. docs/tasks/ingress.md lists what the built-in ingress supports.";
         Problem::new(reason, ingress, message, remedy)
     };
     // A backend and a Secret are followed to their causes below.
@@ -161,7 +161,7 @@ pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
     })
 }
 
-/// Nodes have waited before they reported it, so it needs no grace.
+/// Reports the problem of a pool address at once, because the nodes have already waited before they published it.
 fn of_pool_address(service: &ObjectRef, tree: &Tree) -> Option<Problem> {
     let found = condition(tree, servicelb::PROBLEM_CONDITION)?;
     let remedy = match found.text("reason") {

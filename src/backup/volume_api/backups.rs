@@ -1,4 +1,4 @@
-//! The API of volume backups, restores and moves: `volume.skiff.io`. See `docs/design/volume-backups.md`.
+//! The API of volume backups, restores and moves: `volume.skiff.io`. See `docs/development/design/volume-backups.md`.
 //!
 //! A tenant may be able to write the status of its objects. So nothing in one is trusted beyond its own namespace.
 

@@ -1,7 +1,7 @@
 //! Decides which local volumes are backed up, restored and moved. Runs on the leader.
 //!
 //! `runner` makes backups, `maintenance` looks after the repositories, and `relocation` moves and restores
-//! volumes. See `docs/design/volume-backups.md`.
+//! volumes. See `docs/development/design/volume-backups.md`.
 
 mod activity;
 mod catalog;

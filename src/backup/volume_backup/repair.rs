@@ -1,4 +1,4 @@
-//! Leads a claim from damage in its repository to a whole backup. See `docs/design/repositories.md`.
+//! Leads a claim from damage in its repository to a whole backup. See `docs/development/design/repositories.md`.
 //!
 //! The volume's summary says that the repository is damaged, from before the first change until a check has read all
 //! data. The steps between are only remembered: a new leader repeats them.

@@ -1,4 +1,4 @@
-//! The home of new settings of servers and agents; see `docs/adding.md`.
+//! The home of new settings of servers and agents; see `docs/development/adding.md`.
 //!
 //! Programs can write literals of `ServerFlags`, `ServerConfig` and the other released structs, so those take no new field.
 //! The two structs here can grow, because the root library gives them no path. They travel from the flags to the
@@ -33,7 +33,7 @@ pub struct ControlPlaneSettings {
 pub struct NodeSettings {
     #[command(flatten)]
     pub containment: ContainmentFlags,
-    /// Derived from other settings.
+    /// This field has no flag: it is derived from other settings.
     #[arg(skip)]
     pub(crate) address_hints: Hints,
 }

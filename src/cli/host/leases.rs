@@ -1,7 +1,7 @@
 //! How long a server stays down before a release that knows nothing of held leases starts in its place. Pure.
 //!
 //! A single server keeps the renewals of Leases in memory, so a crash or a full disk loses them. Releases before 0.3 would
-//! then give a Lease to a second holder while the first still counts on it. See `docs/design/store.md`.
+//! then give a Lease to a second holder while the first still counts on it. See `docs/development/design/store.md`.
 
 use std::time::Duration;
 

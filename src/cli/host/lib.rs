@@ -1,7 +1,8 @@
 //! skiff on its machine: installing it as a service, upgrading, rolling back, stopping and removing it.
 //!
 //! The only crate that manages services of systemd and OpenRC. The `install.sh` of releases up to 927ee4ad wrote the
-//! same files by itself, and takes over again after a rollback, so their formats are fixed: see `docs/design/host.md`.
+//! same files by itself, and takes over again after a rollback, so their formats are fixed: see
+//! `docs/development/design/host.md`.
 
 mod activation;
 mod attempt;

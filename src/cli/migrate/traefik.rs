@@ -29,8 +29,8 @@ pub fn keep_if_needed(plan: &mut Plan) {
             ));
         }
         (true, true) if plan.objects.contains_key("services/kube-system/traefik") => plan.warnings.push(
-            "the source's Traefik is kept, but none of its custom resources is in use: docs/ingress.md shows how to \
-             replace it with the built-in ingress"
+            "the source's Traefik is kept, but none of its custom resources is in use: docs/tasks/ingress.md shows \
+             how to replace it with the built-in ingress"
                 .into(),
         ),
         (false, false) => plan.unsupported.entry("needs Traefik's custom resources".into()).or_default().extend(keys),

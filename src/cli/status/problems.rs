@@ -123,7 +123,7 @@ fn without_leader(servers: &[Server]) -> &'static str {
         "Enough servers are up, and elect one: try again in a moment. If this lasts, raise `--election-timeout`."
     } else {
         "Start more than half of the voting servers. If they run at new addresses, restart this one with `--server` and \
-         one of those. Only if they are gone for good, follow \"A lost quorum\" in docs/high-availability.md."
+         one of those. Only if they are gone for good, follow \"A lost quorum\" in docs/tasks/high-availability.md."
     }
 }
 

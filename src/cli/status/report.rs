@@ -1,4 +1,4 @@
-//! The report that `skiff status -o json` prints and the dashboard reads. `docs/status.md` describes its fields.
+//! The report that `skiff status -o json` prints and the dashboard reads. `docs/tasks/status.md` describes its fields.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The versions that skiff reports. `docs/upgrading-kubernetes.md` says how to change that of Kubernetes.
+//! The versions that skiff reports. `docs/development/upgrading-kubernetes.md` says how to change that of Kubernetes.
 
 /// The minor version of Kubernetes that skiff implements, as a literal for `concat!`.
 #[macro_export]

@@ -52,7 +52,7 @@ pub fn advice_for_unknown(api_version: &str) -> &'static str {
     match api_version.split('/').next() {
         Some("traefik.io" | "traefik.containo.us") => {
             ": the built-in ingress replaces Traefik, and does not read its custom resources. To run Traefik itself, \
-             start the servers with --disable traefik and install its chart, as docs/ingress.md shows"
+             start the servers with --disable traefik and install its chart, as docs/tasks/ingress.md shows"
         }
         _ => "",
     }

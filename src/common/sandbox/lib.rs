@@ -1,4 +1,5 @@
-//! Services that run unprivileged, in child processes of this executable. `docs/design/containment.md` has the reasons.
+//! Services that run unprivileged, in child processes of this executable. `docs/development/design/containment.md` has
+//! the reasons.
 //!
 //! The parent publishes a [`Desired`] state: sockets, and entries that mean something only to the service. A `keeper`
 //! makes a child match it. The child has no credentials and no files, and the parent trusts nothing that it sends.

@@ -1,5 +1,5 @@
-//! Requests that Kubernetes has had security advisories for. `docs/advisories.md` lists them, with the tests that
-//! stand beside the code of a guard.
+//! Requests that Kubernetes has had security advisories for. `docs/development/advisories.md` lists them, with the
+//! tests that stand beside the code of a guard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
 //! The parts of a snapshot file: a header, blocks of records, and a summary. The format is documented in
-//! `docs/design/store.md`.
+//! `docs/development/design/store.md`.
 
 use std::borrow::Cow;
 use std::io::{self, Read, Write};

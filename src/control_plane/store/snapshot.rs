@@ -1,8 +1,8 @@
 //! Snapshot files: the complete state at one log index in a single checksummed file.
 //!
 //! The log is truncated only up to a snapshot, so snapshot and log together are always complete, whatever happens to
-//! the state database. The format is documented in `docs/design/store.md`. A file gets its name only when it is
-//! complete and durable. Readers detect the compression from the file.
+//! the state database. The format is documented in `docs/development/design/store.md`. A file gets its name only when
+//! it is complete and durable. Readers detect the compression from the file.
 
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A containerd shim for runc and crun that takes the place of `containerd-shim-runc-v2`: see docs/design/shim.md.
+//! A containerd shim for runc and crun that takes the place of `containerd-shim-runc-v2`: see
+//! docs/development/design/shim.md.
 //!
 //! containerd runs it with an action. Without one it is the server that `start` leaves behind, the parent of the
 //! containers. All of the server's state lives on one thread; only mounts and unmounts run on another.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Creates, uses and deletes uniquely named objects in batches, and measures skiff after each. See docs/soak.md.
+"""Creates, uses and deletes uniquely named objects in batches, and measures skiff after each. See docs/development/soak.md.
 
 Exits with 1 if something is left over, or if heaps, files, tasks or metric series grow over the second half of the cycles.
 """

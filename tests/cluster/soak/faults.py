@@ -162,7 +162,7 @@ class Faults:
         self.patch_web({"type": "RollingUpdate"}, dict.fromkeys(fields))
 
     def restore(self, _: Host) -> Iterator[str]:
-        """As in docs/backup.md."""
+        """As in docs/tasks/backup.md."""
         first, *others = self.cluster.voters
         kept = self.writes.acknowledged.copy()
         snapshot = first.skiff("snapshot", "save").split()[1]
@@ -190,7 +190,7 @@ class Faults:
         require("the deletion of restored namespaces", partial(delete_brief_namespaces, self.cluster.api))
 
     def rejoin(self, host: Host) -> Iterator[str]:
-        """As in docs/agents.md."""
+        """As in docs/tasks/agents.md."""
         agent = self.one_of(self.cluster.agents, host)
         agent.begin_outage(Kind.PODS)
         self.cluster.api.call("DELETE", f"/api/v1/nodes/{agent.name}")
@@ -198,7 +198,7 @@ class Faults:
         agent.stop()
         agent.start()
 
-        # The volumes of a deleted Node are deleted without an erasure, see docs/storage.md.
+        # The volumes of a deleted Node are deleted without an erasure, see docs/tasks/storage.md.
         require(f"{agent.name} to register", partial(self.cluster.has_joined, agent))
         self.cluster.kept_volumes.update(agent.volumes())
 
@@ -219,7 +219,7 @@ class Faults:
             yield "separate all voters"
 
     def lost_uplink(self, _: Host) -> Iterator[str]:
-        """The agents are an autonomous site, as in docs/edge.md. They reconnect one after the other."""
+        """The agents are an autonomous site, as in docs/tasks/edge.md. They reconnect one after the other."""
         site = self.cluster.agents
         for agent in site:
             self.patch_node(agent, {"metadata": {"labels": {AUTONOMOUS: "true"}}})

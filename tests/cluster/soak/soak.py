@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a workload on a whole cluster through rounds of overlapping faults, and checks invariants. See docs/soak.md.
+"""Runs a workload on a whole cluster through rounds of overlapping faults, and checks invariants. See docs/development/soak.md.
 
 The seed fixes the topology and the faults of each round, though not what they interrupt. Exits with 1 after any violation.
 """

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # site.sh [--lab] - backs up PostgreSQL and SQLite under writes to SeaweedFS, destroys their machine, and brings them back on an
-# emulated Debian machine with another name, by the commands in docs/backup.md.
+# emulated Debian machine with another name, by the commands in docs/tasks/backup.md.
 #
 # With --lab, the new machine is a host of the lab. That has no service manager, so it takes the steps of `skiff restore` instead.
 # Variables: SKIFF_BINARY, WEED (default: weed in PATH), SKIFF_VM_DIR (where tools/vm.sh has built its image), KEEP_SECS (how long
@@ -25,9 +25,9 @@ start_s3() {
 }
 stop_s3() { kill $weed_pid; within 60 "! grep -q '^State:.[RSD]' /proc/$weed_pid/status" || kill -9 $weed_pid; }
 
-# Prints the commands of the first example in docs/backup.md that has `skiff restore`, one a line, with this trial's bucket and URL.
+# Prints the commands of the first example in docs/tasks/backup.md that has `skiff restore`, one a line, with this trial's bucket and URL.
 documented_commands() {
-  awk -v RS= '/^    / && /skiff restore/ { print; exit }' "$SOURCES/docs/backup.md" | sed -e :a -e '/\\$/{N;s/\\\n *//;ba}' -e 's/^ *//' |
+  awk -v RS= '/^    / && /skiff restore/ { print; exit }' "$SOURCES/docs/tasks/backup.md" | sed -e :a -e '/\\$/{N;s/\\\n *//;ba}' -e 's/^ *//' |
     sed -E -e 's/(--s3-endpoint)[ =][^ ]+/\1 10.77.0.254:8333 --s3-insecure/; s/(--s3-bucket)[ =][^ ]+/\1 site/' \
       -e "s/(--s3-access-key)[ =][^ ]+/\\1 $ACCESS_KEY/; s/(--s3-secret-key[ =]|SKIFF_S3_SECRET_KEY=)[^ ]+/\\1$SECRET_KEY/" \
       -e 's|URL/|file:///root/|'
@@ -75,7 +75,7 @@ restore_on_emulated_machine() {
 if [ "${1:-}" != --lab ]; then
   [ -f "$image_dir/base.img" ] || broken "run tools/vm.sh build first"
   mapfile -t commands < <(documented_commands)
-  [[ ${#commands[@]} = [123] ]] || wrong "docs/backup.md has ${#commands[@]} commands for a lost site"
+  [[ ${#commands[@]} = [123] ]] || wrong "docs/tasks/backup.md has ${#commands[@]} commands for a lost site"
 fi
 
 make_image; lab hosts $L 2; lab image $L $D/databases.tar

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # selinux.sh FILE - installs the file of a release on an emulated Debian 13 that enforces SELinux.
 #
-# An application must run without and with --selinux, also after a power cut. With the flag and the policy module of docs/node.md,
+# An application must run without and with --selinux, also after a power cut. With the flag and the policy module of docs/reference/node.md,
 # its volume gets the label of its container, and another pod cannot read it.
 # shellcheck source=tests/machine/systems/machine.bash
 . "$(dirname "$0")/machine.bash"
@@ -33,7 +33,7 @@ has_level() {
 
 relabelled_volume() {
   # The commands of the manual.
-  sed -n '/^cat >skiff.cil/,/^semodule/p' "$SOURCES/docs/node.md" | vm 1 sh 'sh -e'
+  sed -n '/^cat >skiff.cil/,/^semodule/p' "$SOURCES/docs/reference/node.md" | vm 1 sh 'sh -e'
   on 1 "echo 'selinux: true' >/etc/skiff/config.yaml; systemctl restart skiff"
   set_level s0:c1,c2
   await_starts 1 2

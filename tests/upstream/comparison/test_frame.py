@@ -10,7 +10,7 @@ from .part import PARTS, Scenario, Side, load_part
 from .player import Player
 from .shrink import shrink
 
-DIFFERENCES = Path(__file__).parents[3] / "docs/differences.md"
+DIFFERENCES = Path(__file__).parents[3] / "docs/reference/differences.md"
 
 
 class TwoStepFault(Player):

@@ -1,4 +1,5 @@
-//! Objects and requests that ingress-nginx has had security advisories for. `docs/advisories.md` lists them.
+//! Objects and requests that ingress-nginx has had security advisories for. `docs/development/advisories.md` lists
+//! them.
 
 use super::auth::{login, users};
 use super::snippets::with;

@@ -1,4 +1,4 @@
-//! The restic repositories of volumes, which servers keep for nodes. See `docs/design/volume-backups.md`.
+//! The restic repositories of volumes, which servers keep for nodes. See `docs/development/design/volume-backups.md`.
 //!
 //! Nodes get a password and a ticket for one repository, and never the destination's credentials. Nothing here runs
 //! restic or understands its files.

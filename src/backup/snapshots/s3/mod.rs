@@ -1,7 +1,8 @@
 //! Client for an S3-compatible bucket.
 //!
 //! It implements only the part of the protocol that backups need, on the HTTP client that skiff contains anyway (see
-//! `docs/design/backup.md`). Snapshots are read back and compared. The secret key never appears in logs and errors.
+//! `docs/development/design/backup.md`). Snapshots are read back and compared. The secret key never appears in logs and
+//! errors.
 
 mod endpoint;
 mod http;

@@ -1,7 +1,7 @@
 //! Keeps one restic repository usable: its keys, its locks, its files and its size. It knows nothing of objects.
 //!
 //! restic only raises suspicion. A file is moved if it does not match its name, and a snapshot if restic cannot find
-//! its data after the index was rebuilt. See `docs/design/repositories.md`.
+//! its data after the index was rebuilt. See `docs/development/design/repositories.md`.
 
 mod damage;
 mod inventory;

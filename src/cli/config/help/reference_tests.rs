@@ -1,4 +1,4 @@
-//! Generates `docs/flags.md` from the definitions of the flags. `UPDATE_EXPECT=1` rewrites the file.
+//! Generates `docs/reference/flags.md` from the definitions of the flags. `UPDATE_EXPECT=1` rewrites the file.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ const INTRODUCTION: &str = "\
 
 A flag overrides its variable, and a variable overrides the configuration file. The keys of that file are the flags of
 `server` and `agent` without the dashes. [k3s.md](k3s.md) has the flags of k3s that skiff also accepts, and
-[kubectl.md](kubectl.md) the built-in clients.
+[kubectl.md](../tasks/kubectl.md) the built-in clients.
 
 `skiff completion SHELL` prints completions of these commands and flags for bash, zsh or fish.
 
 Commands that talk to a server take the first of these kubeconfigs: `--kubeconfig`, `SKIFF_WRITE_KUBECONFIG`, that of the
 server whose `--config` is on the command line, the files in `KUBECONFIG`, that of this machine's server. `skiff ui` and
-[`skiff status`](status.md) state their own order below.
+[`skiff status`](../tasks/status.md) state their own order below.
 ";
 
 #[derive(Default)]
@@ -118,6 +118,6 @@ fn the_reference_is_current() {
     for command in crate::local::with_config_flag(Cli::command()).get_subcommands() {
         reference.add(&format!("skiff {}", command.get_name()), command);
     }
-    expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/flags.md")]
+    expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/flags.md")]
         .assert_eq(&reference.text);
 }

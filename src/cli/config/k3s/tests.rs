@@ -33,7 +33,7 @@ fn every_row_leads_to_a_flag_that_exists() {
     }
 }
 
-/// Prints the numbers for `docs/k3s.md`.
+/// Prints the numbers for `docs/reference/k3s.md`.
 #[test]
 fn every_flag_of_k3s_is_known() {
     let cli = Cli::command();

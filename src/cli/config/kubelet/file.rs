@@ -299,7 +299,8 @@ mod tests {
     #[test]
     fn every_field_has_a_flag_in_both_roles_and_is_documented() {
         let cli = crate::flags::Cli::command();
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/node.md")).unwrap();
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/node.md");
+        let page = std::fs::read_to_string(path).unwrap();
         for (field, flag, _) in FIELDS {
             assert!(
                 ["server", "agent"].iter().all(|role| find_flag(cli.find_subcommand(role).unwrap(), flag).is_some()),

@@ -1,4 +1,4 @@
-//! Lists and watches that cost an agent little traffic. `docs/design/offline.md` has the protocol.
+//! Lists and watches that cost an agent little traffic. `docs/development/design/offline.md` has the protocol.
 //!
 //! A node asks for them with query parameters, which other servers ignore. It gets only the fields that it reads, only
 //! the objects that it lacks, and a [`Delta`] instead of a changed object.

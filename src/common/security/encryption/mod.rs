@@ -1,7 +1,7 @@
 //! Encryption at rest: keys, and rules for which resources they encrypt.
 //!
 //! The store encrypts and decrypts through a [`Keyring`]. A key is durable in the [`KeyFile`] before it is used, so a
-//! crash never leaves data that cannot be decrypted. The design is in `docs/design/encryption.md`.
+//! crash never leaves data that cannot be decrypted. The design is in `docs/development/design/encryption.md`.
 
 mod cipher;
 pub mod config;

@@ -120,7 +120,7 @@ impl ServerCertificates {
                 let message = format!(
                     "the certificate authority {name} expires at {ends}, in {days} days, with all certificates that it signed. \
                     Replace it before then with `skiff certificate rotate-ca` \
-                    (docs/certificates.md)"
+                    (docs/tasks/certificates.md)"
                 );
                 Problem { reason: "AuthorityEnds", message, ends_secs: None }
             })

@@ -1,4 +1,4 @@
-//! Addons: every server applies the files in its manifests folder. `docs/manifests.md` has the rules for users.
+//! Addons: every server applies the files in its manifests folder. `docs/tasks/manifests.md` has the rules for users.
 //!
 //! Servers coordinate through `Addon` objects, one for each file of each server, and each writes only its own. A sync
 //! publishes what this server's files declare, reads what all servers declare, and only then deletes and applies.

@@ -1,6 +1,7 @@
 //! Dynamic resource allocation: chooses devices for a pod's ResourceClaims, and writes the choice into them.
 //!
-//! All but [`write`] is pure. `docs/design/devices.md` has the protocol with the controllers and the kubelet.
+//! All but [`write`] is pure. `docs/development/design/devices.md` has the protocol with the controllers and the
+//! kubelet.
 
 pub mod allocation;
 pub mod assumed;

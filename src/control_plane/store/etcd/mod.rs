@@ -8,7 +8,7 @@
 //!
 //! The state is in memory, updated by a watch. A write returns when etcd has committed it and its event has
 //! arrived. One server is the leader, which holds a key on its lease; the others forward writes to it as with Raft.
-//! Only this module uses etcd's API. See `docs/design/etcd.md`.
+//! Only this module uses etcd's API. See `docs/development/design/etcd.md`.
 
 mod client;
 mod compact;

@@ -1,6 +1,6 @@
 //! The container runtime that a release carries in its executable, and the choice between it and the host's.
 //!
-//! `docs/design/host.md` describes the format and the directory.
+//! `docs/development/design/host.md` describes the format and the directory.
 
 mod payload;
 mod shim;

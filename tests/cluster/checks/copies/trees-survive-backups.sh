@@ -3,7 +3,7 @@
 # large enough. rsync and find judge.
 . "$CHECKS/lib.sh"
 . "$here/trees.bash"
-# What does not survive restic 0.14: see docs/design/backup-jobs.md.
+# What does not survive restic 0.14: see docs/development/design/backup-jobs.md.
 NOT_IN_BACKUPS=(long-path odd-links socket sparse special-hard-links trusted.own security.own)
 three_disks; site 3
 

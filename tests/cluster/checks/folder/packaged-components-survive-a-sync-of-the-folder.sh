@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The `rsync --delete` of docs/manifests.md removes the packaged files too. Only `--disable` may delete the objects of a component.
+# The `rsync --delete` of docs/tasks/manifests.md removes the packaged files too. Only `--disable` may delete the objects of a component.
 . "$CHECKS/lib.sh"
 up 1 --disable-agent; M=$D/1/server/manifests
 within 30 'k -n kube-system get service kube-dns && k get ingressclass skiff' || broken "the components are not applied"

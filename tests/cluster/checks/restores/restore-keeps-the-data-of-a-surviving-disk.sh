@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The system's disk is lost, and the disk of the volumes is mounted at its old path on a machine with another name.
-# docs/backup.md promises that `skiff restore` does not restore a volume whose directory exists. So the claim keeps its present data,
+# docs/tasks/backup.md promises that `skiff restore` does not restore a volume whose directory exists. So the claim keeps its present data,
 # or the command stops and names the directory. It does not put the claim back to its last backup and succeed.
 . "$CHECKS/lib.sh"
 . "$CHECKS/backups/backups.bash"

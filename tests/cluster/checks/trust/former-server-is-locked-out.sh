@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The procedure of docs/stolen-server.md is followed with a copy of a server's disk, and a destination that keeps deleted files.
+# The procedure of docs/tasks/stolen-server.md is followed with a copy of a server's disk, and a destination that keeps deleted files.
 # Afterwards nothing on that disk opens the API, a later snapshot or a later volume backup, and the owner restores the earlier backup.
 . "$CHECKS/lib.sh"
 . "$CHECKS/backups/backups.bash"

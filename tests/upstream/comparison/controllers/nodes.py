@@ -105,5 +105,5 @@ def generate(rng: Random) -> Script:
     return Script([[create_node(rng)], started], pick_steps(rng, 4, choices), ending)
 
 
-# A new leader of skiff evicts no pod from an unready node for 40 s, and a little more for each node; see docs/node-lifecycle.md.
+# A new leader of skiff evicts no pod from an unready node for 40 s, and a little more for each node; see docs/reference/node-lifecycle.md.
 FAMILY = Family("nodes", 3, generate, observed=["nodes", "pods"], quiet_secs=3, uptime_secs=50)

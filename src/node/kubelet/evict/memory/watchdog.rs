@@ -1,4 +1,5 @@
-//! The child process that kills a greedy pod while the rest of the node may be stalled. See `docs/design/pressure.md`.
+//! The child process that kills a greedy pod while the rest of the node may be stalled. See
+//! `docs/development/design/pressure.md`.
 //!
 //! Its code and data are locked in memory, and it needs only the kernel's files. It reads [`Orders`] from its standard
 //! input and writes [`Report`]s to its standard output, each as a line of JSON. It ends with its input.

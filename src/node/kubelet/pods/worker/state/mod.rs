@@ -1,4 +1,4 @@
-//! The state machine of a pod worker. Pure. See `docs/design/pods.md`.
+//! The state machine of a pod worker. Pure. See `docs/development/design/pods.md`.
 //!
 //! A pass is [`PodState::observe`], the start of a write of [`PodState::status`] if that is due, and the actions of
 //! [`PodState::agenda`], whose outcomes go to [`PodState::record`]. No event is an input, and an action is due until
