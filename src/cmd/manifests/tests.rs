@@ -691,12 +691,12 @@ async fn a_file_that_has_lost_its_final_line_break_applies_but_deletes_nothing()
 }
 
 #[tokio::test]
-async fn a_file_that_has_lost_its_last_objects_deletes_them_only_when_that_is_confirmed() {
+async fn a_file_that_has_lost_its_end_within_a_line_deletes_only_when_that_is_confirmed() {
     let mut c = Cluster::of(&["n1"]).await;
-    for name in ["deleted", "marked", "renamed"] {
+    for name in ["deleted", "ended", "marked"] {
         let documents = [block_map(name, "x\n"), block_map(&format!("{name}-last"), "x\n")];
         c.write("n1", &format!("{name}.yaml"), &documents).await;
-        c.write("n1", &format!("{name}.yaml"), &documents[..1]).await;
+        c.write("n1", &format!("{name}.yaml"), &[block_map(name, "x")]).await;
     }
     c.start("n1", &[]).await;
     c.settle().await;
@@ -705,14 +705,13 @@ async fn a_file_that_has_lost_its_last_objects_deletes_them_only_when_that_is_co
 
     c.world.ok(&format!("DELETE {MAPS}/deleted-last"), Tree::Null).await;
     c.write("n1", "marked.yaml", &[block_map("marked", "x\n...\n")]).await;
-    fs::copy(c.path("n1", "renamed.yaml"), c.path("n1", ".new")).unwrap();
-    fs::rename(c.path("n1", ".new"), c.path("n1", "renamed.yaml")).unwrap();
+    c.write("n1", "ended.yaml", &[block_map("ended", "x\n")]).await;
     let is_applied = async || {
         c.settle().await;
         c.addons().await.matches("Applied").count() == 3
     };
     until("the confirmations", is_applied).await;
-    assert_eq!(c.maps().await, "deleted=x marked=x renamed=x");
+    assert_eq!(c.maps().await, "deleted=x ended=x marked=x");
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Recognizes a file that an interrupted copy has cut off. Pure.
 //!
 //! Few manifests have YAML's end mark, so most of a file is a valid manifest too. The evidence of a cut is that the file
-//! has lost its end, that it was overwritten in place, and that it ends within a line or with a whole block.
+//! has lost its end, and ends within a line, within an object or with a whole block. A file that has just lost its last
+//! objects is what an ordinary edit leaves.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +23,8 @@ pub(super) struct Ending {
     last: Last,
     /// The objects are in file order.
     objects: Vec<Outline>,
+    /// Each document has one byte of a digest for each of its whole lines.
+    documents: Vec<Vec<u8>>,
 }
 
 /// An ending, with the file that had it.
@@ -87,7 +90,18 @@ impl Ending {
             _ if text.ends_with(b"\n") => Last::LineBreak,
             _ => Last::Other,
         };
-        Self { bytes: bytes.len(), last, objects: objects.iter().map(Outline::of).collect() }
+
+        let lines: Vec<&[u8]> =
+            text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")).collect();
+        let digests = |document: &[&[u8]]| document.iter().map(|line| Sha256::digest(line)[0]).collect();
+        let documents = lines.split(|line| line.starts_with(b"---")).map(digests).collect();
+        Self { bytes: bytes.len(), last, objects: objects.iter().map(Outline::of).collect(), documents }
+    }
+
+    /// Whether the last document is, line for line, the beginning of one of `before`.
+    fn ends_with_part_of(&self, before: &Self) -> bool {
+        let last = self.documents.last().filter(|last| !last.is_empty());
+        last.is_some_and(|last| before.documents.iter().any(|former| former.starts_with(last)))
     }
 
     /// Finds no cut if the last object is new, or has changed without becoming shorter: somebody has edited it then.
@@ -130,13 +144,15 @@ impl Version {
         let has_lost_line_break = now.last == Last::Other && before.last != Last::Other;
         // rsync, Git and most editors write a new file, and give it the name when it is complete.
         let is_overwritten = *file == self.file;
-        let may_be_cut = ends_with_block || has_lost_line_break || (is_overwritten && is_shorter);
+        let ends_abruptly = ends_with_block || has_lost_line_break;
 
-        match now.cut_of(before).filter(|_| may_be_cut) {
-            Some(Cut::WithinObject) => Wholeness::CutOff,
-            Some(Cut::BetweenObjects) => Wholeness::Doubtful,
-            None if ends_with_block || (has_lost_line_break && is_shorter) => Wholeness::Doubtful,
-            None => Wholeness::Whole,
+        match now.cut_of(before) {
+            Some(Cut::WithinObject) if ends_abruptly || (is_overwritten && now.ends_with_part_of(before)) => {
+                Wholeness::CutOff
+            }
+            Some(Cut::BetweenObjects) if ends_abruptly => Wholeness::Doubtful,
+            _ if ends_with_block || (has_lost_line_break && is_shorter) => Wholeness::Doubtful,
+            _ => Wholeness::Whole,
         }
     }
 }
@@ -176,12 +192,13 @@ mod tests {
     }
 
     #[test]
-    fn no_cut_before_the_last_object_is_taken_for_whole_even_if_the_beginning_is_new() {
+    fn no_cut_within_a_line_or_an_object_is_taken_for_whole_even_if_the_beginning_is_new() {
         let before = format!("# maps\n{}{}{}", map("a", "old"), map("b", "old"), map("c", "old"));
         let copied = before.replacen("# maps", "# new maps", 1);
         let before = version(&before, 1);
 
-        for length in 1..copied.rfind("name: c").unwrap() {
+        let is_between_objects = |text: &str| ["maps\n", "w: x\n", "---\n"].iter().any(|end| text.ends_with(end));
+        for length in (1..copied.rfind("name: c").unwrap()).filter(|length| !is_between_objects(&copied[..*length])) {
             let verdict = version(&copied[..length], 1).map(|cut| cut.compare(before.as_ref()));
             assert_ne!(verdict, Some(Whole), "{}", &copied[..length]);
         }
@@ -191,7 +208,7 @@ mod tests {
     fn a_lost_end_counts_only_in_a_file_that_was_overwritten_or_ends_within_a_line() {
         let first = map("a", "1");
         let before = first.clone() + &map("b", "1");
-        assert_eq!(compare(&first, &before), [Doubtful, Whole]);
+        assert_eq!(compare(first.trim_end(), &before), [Doubtful, Doubtful]);
         assert_eq!(compare(first.trim_end_matches("  w: x\n"), &before), [CutOff, Whole]);
         assert_eq!(compare(first.trim_end_matches("\n  w: x\n"), &before), [CutOff, CutOff]);
     }
@@ -202,9 +219,10 @@ mod tests {
         let commented = map("a", "1") + &map("b", "1").replace('\n', "\n# ") + "\n";
         let shortened = before.trim_end_matches("  w: x\n").to_owned();
         let reordered = map("b", "1") + &map("a", "1");
-        for text in
-            [map("a", "1") + "...\n", map("a", "2"), map("b", "1"), map("c", "1"), commented, shortened, reordered]
-        {
+        let without_last = ["", "---\n", "...\n"].map(|end| map("a", "1") + end);
+        let without_last_and_a_field = ["", "---\n"].map(|end| map("a", "1").replace("  v: 1\n", "") + end);
+        let others = [map("a", "2"), map("b", "1"), map("c", "1"), commented, shortened, reordered];
+        for text in without_last.into_iter().chain(without_last_and_a_field).chain(others) {
             assert_eq!(compare(&text, &before), [Whole, Whole], "{text}");
         }
 

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# An interrupted copy deletes no objects, wherever it ends, and changes none. The end mark of YAML confirms an edit that looks like one.
+# A copy that ends within a line or an object deletes no objects, and changes none. The end mark of YAML confirms an edit that looks like one.
+# An ordinary edit deletes the last object of a file, also if it overwrites the file.
 . "$CHECKS/lib.sh"
 up 1 --disable-agent; M=$D/1/server/manifests
 map() { printf -- '---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata:\n  v: %s' $1 $2; }
 long=$(printf 'x%.0s' {1..5000})
-for name in block within line between edited renamed; do { map $name $long; echo; map $name-last old; echo; } >$D/$name.yaml; cp $D/$name.yaml $M/; done
+for name in block within line between edited overwritten; do { map $name $long; echo; map $name-last old; echo; } >$D/$name.yaml; cp $D/$name.yaml $M/; done
 map first $long | head -c 4096 >$M/first.yaml
 { map page $long | head -c 4095; echo; } >$M/page.yaml
-within 30 k get configmap {block,within,line,between,edited,renamed}-last page || broken "the manifests are not applied"
+within 30 k get configmap {block,within,line,between,edited,overwritten}-last page || broken "the manifests are not applied"
 within 30 '[ -n "$(field addon/first .status.result -n kube-system)" ]'
 is "a first copy that was cut" Failed "$(field addon/first .status.result -n kube-system)$(field cm/first .metadata.name)"
 # Its missing part may declare anything, so it postpones all deletions.
@@ -16,12 +17,11 @@ rm $M/first.yaml
 head -c 4096 $D/block.yaml >$M/block.yaml
 head -c 5030 $D/within.yaml >$M/within.yaml
 head -n 5 $D/line.yaml >$M/line.yaml
-head -n 6 $D/between.yaml >$M/between.yaml
-head -n 6 $D/edited.yaml >$M/edited.yaml
-sed -i 7,12d $M/renamed.yaml
-is "the last object of a file that was renamed into place" yes "$(works '! k get configmap renamed-last')"
+for name in between edited; do map $name $long >$M/$name.yaml; done
+head -n 6 $D/overwritten.yaml >$M/overwritten.yaml
+is "the last object of a file that was overwritten" yes "$(works '! k get configmap overwritten-last')"
 is "the status" yes "$(works "on 1 skiff status --data-dir $D/1 | grep 'edited.yaml may be cut off'")"
-echo ... >>$M/edited.yaml
+printf '\n...\n' >>$M/edited.yaml
 is "the last object of a file with the end mark" yes "$(works '! k get configmap edited-last')"
 
 for name in block within line; do is "the length of the value in $name.yaml" 5000 "$(field cm/$name .data.v | tr -d '\n' | wc -c)"; done
