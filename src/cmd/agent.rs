@@ -17,8 +17,9 @@ use reach::OwnNode;
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
-use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector, quarantine};
+use skiff_client::{Backend, Cache, Client, EventRecorder, Snapshot, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::{AgentCertificates, CertificateManager};
+use skiff_cluster::join::agent::{AgentCredentials, Disowned};
 use skiff_cluster::join::{self, PROXY_USER};
 use skiff_config::AgentConfig;
 use skiff_config::addresses;
@@ -65,7 +66,7 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     }
 }
 
-/// Ends an agent that has started offline as a start with a server would have ended, but stops its pods first.
+/// Ends a running agent that its cluster has disowned as a refused start would have ended, but stops its pods first.
 async fn leave_when_expelled(
     expelled: &mut mpsc::Receiver<anyhow::Error>,
     node: &Shutdown,
@@ -122,11 +123,11 @@ async fn start(
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder.clone()) }.start(root);
     if joined.is_offline {
-        let state = (config.clone(), joined.credentials.clone(), reader.clone(), expulsion);
+        let state = (config.clone(), joined.credentials.clone(), reader.clone(), expulsion.clone());
         root.supervise_with("join response", state, |(config, credentials, uplink, expulsion)| {
             Box::pin(async {
                 if let Err(error) = join::agent::renew_when_reachable(config, credentials, uplink).await {
-                    let _ = expulsion.try_send(error); // only this task sends
+                    let _ = expulsion.try_send(error); // one reason is enough
                 }
             })
         });
@@ -135,6 +136,13 @@ async fn start(
     let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));
+    let state = (config.clone(), joined.credentials.clone(), cache.clone(), expulsion);
+    root.supervise_with("node name", state, |(config, credentials, cache, expulsion)| {
+        Box::pin(async {
+            let disowned = until_replaced(config, credentials, cache).await;
+            let _ = expulsion.try_send(disowned.into()); // one reason is enough
+        })
+    });
     if !keeps_copy {
         root.supervise_with("outdated copy", (config.clone(), cache.clone()), |(config, cache)| {
             Box::pin(drop_copy(config, cache))
@@ -187,6 +195,22 @@ fn follows(node: &str) -> Vec<WatchSelector> {
     let own_pods = WatchSelector { field_selector: format!("spec.nodeName={node}"), ..WatchSelector::all(&POD) };
     let kinds: [&Kind; 3] = [&SERVICE, &ENDPOINT_SLICE, &NODE];
     kinds.into_iter().map(WatchSelector::all).chain([own_pods]).collect()
+}
+
+/// Returns when another machine has registered this node's name. This agent's certificate would still get it that machine's pods.
+async fn until_replaced(config: &AgentConfig, credentials: &AgentCredentials, cache: &Cache) -> Disowned {
+    let key = NODE.key("", &config.node.name);
+    let uid_unless = |snap: &Snapshot, known: &str| {
+        snap.object(&key).map(|node| node.meta().uid()).filter(|uid| *uid != known).map(str::to_owned)
+    };
+
+    let mut known = cache.until(|snap| uid_unless(snap, "")).await;
+    loop {
+        known = cache.until(|snap| uid_unless(snap, &known)).await;
+        if let Err(disowned) = join::agent::confirm_name(config, credentials).await {
+            return disowned;
+        }
+    }
 }
 
 /// A copy that this process cannot update would bring back deleted pods. It is valid until a server has answered.

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use rustix::process::{FlockType, fcntl_getlk};
 
-use super::agent;
 use super::signals::Signals;
+use super::{agent, node};
 use skiff_base::service::Scope;
 use skiff_cluster::join::agent::{Disowned, remove_offline_copy_in};
 use skiff_config::AgentConfig;
@@ -18,8 +18,7 @@ use skiff_kubelet::shutdown::leftovers;
 /// Runs the agent. If the cluster disowns it, stops its containers before it returns that error.
 pub async fn run_agent(config: AgentConfig) -> Result<()> {
     let data_dir = config.data_dir.clone();
-    let endpoint = config.node.runtime_endpoint.as_deref();
-    let socket = endpoint.map(|endpoint| PathBuf::from(endpoint.strip_prefix("unix://").unwrap_or(endpoint)));
+    let socket = config.node.runtime_endpoint.as_deref().map(node::socket_path);
 
     let result = agent::run(config).await;
     if result.as_ref().is_err_and(|error| error.is::<Disowned>())

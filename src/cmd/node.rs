@@ -530,7 +530,7 @@ fn taint(taint: &config::values::NodeTaint) -> Taint {
     Taint { key: taint.key.clone(), value: taint.value.clone(), effect: taint.effect.clone() }
 }
 
-fn socket_path(endpoint: &str) -> PathBuf {
+pub(super) fn socket_path(endpoint: &str) -> PathBuf {
     endpoint.strip_prefix("unix://").unwrap_or(endpoint).into()
 }
 

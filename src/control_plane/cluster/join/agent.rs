@@ -255,6 +255,27 @@ pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCrede
     Ok(())
 }
 
+/// Proves the node's password again while the agent runs. Fails if the cluster has given the name to another machine.
+///
+/// A Node that merely has no password, as after a restore, is no reason to stop its pods.
+pub async fn confirm_name(config: &AgentConfig, credentials: &AgentCredentials) -> Result<(), Disowned> {
+    let error = loop {
+        match renew(config, credentials).await {
+            Ok(()) => return Ok(()),
+            Err(JoinError::Unreachable(status)) => tracing::debug!(%status, "cannot confirm the node's name yet"),
+            Err(JoinError::Final(error)) => break error,
+        }
+        tokio::time::sleep(RETRY).await;
+    };
+
+    let is_taken = error.downcast_ref::<Rejected>().is_some_and(|rejected| rejected.0.is(Reason::Forbidden));
+    if is_taken && is_disowned(config, credentials, &error).await {
+        return Err(Disowned(error));
+    }
+    tracing::warn!("cannot confirm the node's name: {error:#}");
+    Ok(())
+}
+
 /// Whether the failure of a join shows that the node's name is no longer this machine's.
 ///
 /// A wrong clock, a damaged password or a faulty request gets a node rejected too, and says nothing about its pods.

@@ -70,6 +70,10 @@ impl NameClaim {
         // A deleted node can register again with its certificate, but that does not bring its password back.
         match (self.token, self.password) {
             (Token::Missing, Password::Matches) if is_registered => return Ok(Grant::KeepPassword),
+            // A running agent gives up only if it hears that its name has another owner.
+            (Token::Missing, Password::Differs | Password::DiffersFromOld) if is_registered => {
+                return Err(Refusal::OfOtherMachine);
+            }
             (Token::Missing, _) => return Err(Refusal::Deleted),
             (_, Password::Matches) => return Ok(Grant::KeepPassword),
             _ => (),
@@ -210,9 +214,10 @@ mod tests {
     fn a_certificate_renews_only_while_node_and_password_exist() {
         assert_eq!(claim(Token::Missing, Matches, Worker).decide(), Ok(KeepPassword));
         for (password, node) in
-            [(Matches, Absent), (Matches, Terminating), (NotStored, Absent), (NotStored, Worker), (Differs, Worker)]
+            [(Matches, Absent), (Matches, Terminating), (NotStored, Absent), (NotStored, Worker), (Differs, Absent)]
         {
             assert_eq!(claim(Token::Missing, password, node).decide(), Err(Refusal::Deleted));
         }
+        assert_eq!(claim(Token::Missing, Differs, Worker).decide(), Err(Refusal::OfOtherMachine));
     }
 }
