@@ -5,12 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use skiff_object::Timestamp;
-
 /// This tag of a backup is followed by the [`LastChange`] of the volume.
 pub const LAST_CHANGE_TAG: &str = "last-change=";
 /// With this annotation, a restore with `onlyIfMissing` fails if the directory exists but is older than a backup. The
-/// value is the [`LastChange`] from before pods started on the directory, or empty if the node has to be asked.
+/// value is the [`LastChange`] from before pods started on the directory, or empty if the node has to be asked. On
+/// a move that prefers a surviving directory, the value is what the command has found at the volume's old path.
 pub const EXPECTS_CURRENT: &str = "volume.skiff.io/directory-last-change";
 
 const SECOND: i64 = 1_000_000_000;
@@ -30,10 +29,6 @@ pub struct LastChangeRequest {
 impl LastChange {
     pub fn from_parts(secs: i64, nanos: i64) -> Self {
         Self(secs.saturating_mul(SECOND).saturating_add(nanos))
-    }
-
-    pub fn at(time: Timestamp) -> Self {
-        Self::from_parts(time.as_secs(), 0)
     }
 
     /// Whether a directory with this change has the change `other` too. A copy with `tar` keeps only whole seconds.

@@ -52,10 +52,10 @@ fn newest<'a>(
     listing.entries.iter().filter(is_earlier_data).max_by_key(|entry| entry.rank(now))
 }
 
-/// A backup of version 0.4.0 has not recorded its last change. Only a change after its start then proves anything.
+/// A backup of version 0.4.0 has not recorded its last change, so it is no evidence against a directory. Its start time
+/// cannot stand in, or every idle volume would stop the restore.
 fn has_changes_of(directory: Option<LastChange>, entry: &Entry, listing: &Listing) -> bool {
-    let needed = listing.last_changes.get(&entry.id).copied().unwrap_or_else(|| LastChange::at(entry.time));
-    directory.is_some_and(|found| found.covers(needed))
+    listing.last_changes.get(&entry.id).is_none_or(|needed| directory.is_some_and(|found| found.covers(*needed)))
 }
 
 #[cfg(test)]
@@ -91,8 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_tag_a_directory_needs_a_change_after_the_backup() {
-        let found = [0, 2].map(|hours| Some(LastChange::at(hour(hours))));
-        assert_eq!(found.map(|found| is_current(&["incarnation=c1"], found, Use::Idle)), [false, true]);
+    fn a_volume_that_was_idle_before_a_backup_without_the_tag_keeps_its_directory() {
+        assert!(is_current(&["incarnation=c1"], Some(LastChange(5)), Use::Idle));
     }
 }

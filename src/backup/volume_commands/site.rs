@@ -36,7 +36,7 @@ use skiff_volume_api::relocation::PREFERS_DIRECTORY;
 const RECORD: &str = "server/restored-from.json";
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// The changes in one directory are searched for this long. A search that is cut off leads to a question at worst.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// A node keeps these for a moment after it has turned Ready, and a move to it would be refused.
 const PASSING_TAINTS: [&str; 3] =
     ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable", "node.kubernetes.io/network-unavailable"];
@@ -190,9 +190,15 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     for volume in inventory.on(&own).filter(|volume| volume.is_ephemeral && volume.missing) {
         ephemeral::renew(&api, &volume.named()).await?;
     }
-    let requests = inventory.volumes.iter().filter_map(|volume| request(volume, &lost, target));
-    let requests = requests.map(|request| request.with_flag(record.is_unasked.then_some(UNASKED))).collect();
-    let operations = operation::start(&api, requests).await?;
+    let requests = inventory.volumes.iter().filter_map(|volume| {
+        let request = request(volume, &lost, target)?.with_flag(record.is_unasked.then_some(UNASKED));
+        let found = record.last_changes.as_ref().and_then(|all| all.get(&volume.path));
+        Some(match found.filter(|_| target.is_some() && lost.contains(&volume.node)) {
+            Some(LastChange(nanos)) => request.with_annotation(EXPECTS_CURRENT, nanos.to_string()),
+            None => request,
+        })
+    });
+    let operations = operation::start(&api, requests.collect()).await?;
     let failed = operation::follow(&api, operations).await?;
     print(left_alone(&inventory, &lost, target))?;
     if let Some(node) = target {

@@ -37,9 +37,15 @@ impl Relocator {
         let Some(place) = admission.choose_survivor(found)? else { return Ok(None) };
 
         // A move to a named node is the answer to this very question.
-        if admission.request.mode != Mode::Live
-            && let Some(doubt) = self.doubt(admission, &place, self.last_change(&place).await, Use::Idle).await?
-        {
+        if admission.request.mode == Mode::Live {
+            return Ok(Some(place));
+        }
+
+        // The node searches only briefly, which is not enough for many files on a slow disk.
+        let given = admission.request.object.meta().annotation(EXPECTS_CURRENT).filter(|_| place.path == source.path);
+        let given = given.and_then(|nanos| nanos.parse().ok()).map(LastChange);
+        let last_change = given.max(self.last_change(&place).await);
+        if let Some(doubt) = self.doubt(admission, &place, last_change, Use::Idle).await? {
             let command = format!("skiff volume move {} --to {}", admission.claim_name(), place.node);
             return Err(Obstacle::Refused(format!("{doubt}. To use the directory, run `{command}`")));
         }
