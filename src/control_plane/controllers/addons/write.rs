@@ -3,7 +3,7 @@
 use skiff_client::Client;
 use skiff_object::kind::JOB;
 use skiff_object::tree::json;
-use skiff_object::{Kind, ObjectRef, PatchKind, Status, Tree, TreePath};
+use skiff_object::{Kind, ObjectRef, PatchKind, Reason, Status, Tree, TreePath};
 
 use super::MANAGER;
 
@@ -14,6 +14,7 @@ const OF_THE_ORIGINAL: [&str; 6] =
 const JOB_UID_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 /// The last declaration of an object that is patched instead of applied.
 const LAST_PATCHED: &str = "skiff.io/last-applied";
+const DISOWN_ATTEMPTS_MAX: usize = 10;
 
 pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Result<ObjectRef, Status> {
     for field in OF_THE_ORIGINAL {
@@ -27,7 +28,7 @@ pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Res
     if let Some(patch) = applied.as_ref().err().and_then(|refusal| without_rolling_update(&object, refusal)) {
         let key = kind.key(object.text("metadata.namespace"), object.text("metadata.name"));
         let patched = client.patch(kind, &key, "", PatchKind::Merge, &patch).await?;
-        client.patch(kind, &key, "", PatchKind::Merge, &disowning(&patched.tree())).await?;
+        disown(client, kind, patched).await?;
         applied = client.apply(kind, object.clone(), MANAGER, true).await;
     }
 
@@ -65,6 +66,22 @@ fn without_rolling_update(object: &Tree, refusal: &Status) -> Option<Tree> {
         let is_left_over = refusal.message.contains(&defaults) && object.at(&defaults).is_none();
         is_left_over.then(|| json!({"spec": {field: {"type": wanted, "rollingUpdate": null}}}))
     })
+}
+
+/// The object's controller answers a patch by writing the status, so the first attempt may well meet a conflict.
+async fn disown(client: &Client, kind: &Kind, mut object: ObjectRef) -> Result<(), Status> {
+    let mut attempts = 1;
+    loop {
+        let patch = disowning(&object.tree());
+        match client.patch(kind, object.key(), "", PatchKind::Merge, &patch).await {
+            Err(status) if status.is(Reason::Conflict) && attempts < DISOWN_ATTEMPTS_MAX => {
+                let current = client.find(kind, object.key().namespace(), object.key().name()).await?;
+                object = current.ok_or(status)?;
+            }
+            result => return result.map(drop),
+        }
+        attempts += 1;
+    }
 }
 
 /// The patch that gives up the fields of an earlier patch. A later apply could not remove them otherwise.
