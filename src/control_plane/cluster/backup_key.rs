@@ -119,7 +119,10 @@ async fn reseal_after_rotations(repositories: &Repositories, tokens: &JoinTokens
     loop {
         if let Err(error) = repositories.reseal().await {
             failures += 1;
-            tracing::warn!(error = %ErrorChain(&error), "cannot verify the key of volume backups; retrying");
+            // After a rotation, all servers try to write the same Secrets, and only one of them succeeds at once.
+            if failures > 1 {
+                tracing::warn!(error = %ErrorChain(&error), "cannot verify the key of volume backups; retrying");
+            }
             let _ = tokio::time::timeout(RESEAL_RETRY.delay(failures), rotations.changed()).await;
             continue;
         }

@@ -281,12 +281,16 @@ async fn open_note(config: &ServerConfig, folder: &Path, note: Vec<u8>) -> Resul
 /// Re-encrypts the shared data in etcd with the secret that replaces `old`.
 pub async fn reseal(etcd: &Etcd, old: String, new: String) -> Result<()> {
     let note = etcd.note(SHARED).await?.context("the shared keys are missing in etcd")?;
-    let sealed = Scope::blocking(move || match sealed::open(&old, &note)? {
-        Some(text) => sealed::seal(&new, &text).map(Some),
-        None => Ok(None),
-    });
-    let sealed = sealed.await?.context("this server's token does not match the cluster in etcd")?;
+    let sealed = Scope::blocking(move || resealed(&note, &old, &new)).await?;
     Ok(etcd.replace_note(SHARED, sealed.into()).await?)
+}
+
+fn resealed(note: &[u8], old: &str, new: &str) -> Result<Vec<u8>> {
+    // A rotation that has failed after this step has left the note with the new secret.
+    let text = [old, new].into_iter().find_map(|secret| sealed::open(secret, note).transpose()).context(
+        "this server's token does not match the cluster in etcd: if a rotation has failed, repeat that one first",
+    )??;
+    Ok(sealed::seal(new, &text)?)
 }
 
 /// Replaces the certificate authorities and keys that the servers share in etcd.
@@ -334,6 +338,14 @@ mod tests {
     fn the_server_id_depends_on_the_name_only() {
         assert_eq!(id_of("a"), id_of("a"));
         assert_ne!(id_of("a"), id_of("b"));
+    }
+
+    #[test]
+    fn a_rotation_that_has_failed_after_resealing_can_be_repeated() {
+        let note = resealed(&sealed::seal("old", b"keys").unwrap(), "old", "new").unwrap();
+        let repeated = resealed(&note, "old", "new").unwrap();
+        assert_eq!(sealed::open("new", &repeated).unwrap().as_deref(), Some(&b"keys"[..]));
+        assert!(resealed(&note, "old", "other").is_err());
     }
 
     #[test]

@@ -127,7 +127,7 @@ async fn rotate(flags: RotateTokenFlags) -> Result<()> {
         answer => answer.and_then(|answer| answer.map_err(|status| anyhow::anyhow!("{}", status.message))),
     };
     let answer = answer.with_context(|| {
-        format!("it is not known whether the token was replaced: if the old one is refused, the new one is {secret:?}")
+        format!("it is not known whether the token was replaced: repeat the command with --new-token {secret:?}")
     })?;
     println!("{}", String::from_utf8_lossy(&answer));
     eprintln!(

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{ADDRESS, FROM, HELLO, MESSAGES, Member, MemberDirectory, RENEWALS, STATE, VERSION};
+use super::{ADDRESS, FROM, HELLO, MESSAGES, Member, MemberDirectory, RENEWALS, ROTATE_TOKEN, STATE, VERSION};
 use skiff_client::remote::{Endpoint, RemoteBackend, StreamBody, Undelivered, read};
 use skiff_object::{Reason, Status};
 use skiff_security::pki::Pki;
@@ -28,6 +28,8 @@ pub const PROXY: &str = "proxy";
 const STREAMS: &str = "streams";
 const MESSAGES_TIMEOUT: Duration = Duration::from_secs(3);
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A rotation of the token derives several keys, which takes seconds on a slow machine, and waits for the other servers.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(120);
 const OTHER_TIMEOUT: Duration = Duration::from_secs(15);
 const REMOVED: &str = "this server was removed from the cluster: to join again, stop it, move the folder `server` out of \
     its data directory, and start it with --server and --token";
@@ -123,7 +125,8 @@ impl PeerClient {
     /// Sends a request to server `to`.
     pub async fn post(&self, to: u64, path: &str, body: Bytes) -> Result<Bytes, Undelivered> {
         let address = self.0.directory.address(to).ok_or_else(|| unknown_address(to))?;
-        self.post_to(&address, path, body, OTHER_TIMEOUT).await
+        let limit = if path == ROTATE_TOKEN { ROTATION_TIMEOUT } else { OTHER_TIMEOUT };
+        self.post_to(&address, path, body, limit).await
     }
 
     /// Sends a request to the server at `address`.

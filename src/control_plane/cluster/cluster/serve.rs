@@ -390,7 +390,19 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
         return Err(Status::bad_request("the new token may contain only printable ASCII characters"));
     }
 
-    let rotated = server.tokens.rotate(token.secret()).await?;
+    // A handler ends when its client goes away, and must not leave a new token with the old keys.
+    let (done, outcome) = tokio::sync::oneshot::channel();
+    let scope = server.api.scope.clone();
+    #[expect(clippy::disallowed_methods, reason = "one request")]
+    scope.spawn("token rotation", async move {
+        let _ = done.send(replace_token_and_keys(&server, token.secret()).await);
+    });
+    let rotated = outcome.await.map_err(|_| unavailable("the rotation was interrupted"))??;
+    Ok(Reply::text(rotated.reveal()))
+}
+
+async fn replace_token_and_keys(server: &ClusterServer, secret: &str) -> Result<JoinToken, Status> {
+    let rotated = server.tokens.rotate(secret).await?;
 
     // The old token opens the keys in earlier snapshots and at the destination, so later data needs others.
     let encrypting = OptionFuture::from(server.encryption.as_ref().map(Encryption::rotate_generated_key));
@@ -402,7 +414,7 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
         backup.take_soon();
     }
     encrypted.transpose()?;
-    Ok(Reply::text(rotated.reveal()))
+    Ok(rotated)
 }
 
 async fn announce_agent_token(State(server): ServerState, body: Body) -> Result<Reply, Status> {
@@ -446,6 +458,7 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 #[cfg(test)]
 mod tests {
     use axum::extract::FromRequestParts;
+    use futures_util::FutureExt;
 
     use super::*;
     use crate::cluster::{MemberDirectory, hex};
@@ -471,6 +484,29 @@ mod tests {
         })
     }
 
+    async fn context_of(world: &World) -> RequestContext {
+        let request = Request::new(Body::empty());
+        let state = RequestState::new(&request, world.admin(), std::time::Duration::ZERO);
+        let (mut parts, _) = request.into_parts();
+        parts.extensions.insert(state);
+        RequestContext::from_request_parts(&mut parts, &()).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_rotation_of_the_token_outlasts_its_client_and_can_be_repeated() {
+        let world = world().await;
+        let folder = tempfile::tempdir().unwrap();
+        let server = server_of(&world, folder.path());
+        let mut rotations = server.tokens.rotations();
+        let rotate = |context| rotate_token(State(server.clone()), context, "new-token-new-token".into());
+
+        assert!(rotate(context_of(&world).await).now_or_never().is_none());
+        tokio::time::timeout(std::time::Duration::from_secs(120), rotations.changed()).await.unwrap().unwrap();
+
+        assert!(rotate(context_of(&world).await).await.is_ok());
+        assert_eq!(server.tokens.secrets().await.unwrap(), ("new-token-new-token".into(), vec!["sesame".into()]));
+    }
+
     #[tokio::test]
     async fn a_server_that_has_lost_its_data_replaces_only_the_member_with_its_name() {
         let world = world().await;
@@ -482,12 +518,7 @@ mod tests {
             let body =
                 serde_json::to_vec(&AddMemberRequest { member, replaces: replaces.map(hex).unwrap_or_default() });
 
-            let request = Request::new(Body::empty());
-            let state = RequestState::new(&request, world.admin(), std::time::Duration::ZERO);
-            let (mut parts, _) = request.into_parts();
-            parts.extensions.insert(state);
-            let context = RequestContext::from_request_parts(&mut parts, &()).await.unwrap();
-            add_member(State(server.clone()), context, body.unwrap().into())
+            add_member(State(server.clone()), context_of(&world).await, body.unwrap().into())
                 .await
                 .map(drop)
                 .map_err(|status| status.message)

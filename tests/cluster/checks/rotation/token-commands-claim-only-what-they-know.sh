@@ -9,5 +9,7 @@ for kubeconfig in kc kc2; do
     "$(on 1 skiff token rotate --new-token 'schlüssel-schlüssel' --kubeconfig $D/$kubeconfig 2>&1)"
 done
 within 20 on 1 skiff token rotate --new-token new-token-new-token || broken "the token is not rotated"
+is "the same rotation again, through another server" 'K10.*:new-token-new-token' \
+  "$(on 1 skiff token rotate --new-token new-token-new-token --kubeconfig $D/kc2 2>/dev/null)"
 is "the token of the witness" '.*this is a witness.*' "$(skiff token -d $D/3 2>&1)"
 tally
