@@ -74,6 +74,11 @@ pub(crate) fn ether_type() -> Expression<'static> {
     header("ether", "type")
 }
 
+/// Returns the IPv4 address that the sender of an ARP packet claims.
+pub(crate) fn arp_sender() -> Expression<'static> {
+    header("arp", "saddr ip")
+}
+
 /// The destination port of TCP, UDP and SCTP.
 pub fn destination_port() -> Expression<'static> {
     header("th", "dport")

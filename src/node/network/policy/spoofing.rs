@@ -18,7 +18,7 @@ use super::model::{self, Direction, Model};
 use super::ruleset::LINK_LOCAL;
 use crate::cni::Attachment;
 use crate::nft::expr::{
-    address, concat, ether_type, icmpv6_type, is, is_not, meta, named, network, number, set, source, text,
+    address, arp_sender, concat, ether_type, icmpv6_type, is, is_not, meta, named, network, number, set, source, text,
 };
 use crate::nft::{Family, Rules, Table, Transaction};
 use skiff_client::{ObjectView, Snapshot};
@@ -115,8 +115,14 @@ impl SourceRules {
         for cidr in &self.reserved {
             rules.push(vec![is(source(Family::of_network(cidr)), network(*cidr)), Statement::Drop(None)]);
         }
-        rules.push(vec![is_not(port(), named(PINNED)), Statement::Accept(None)]);
 
+        // A pod that claims a neighbour's or the gateway's address in ARP would receive what is sent there.
+        rules.push(vec![is(concat(vec![port(), arp_sender()]), named(OWN_IPV4)), Statement::Accept(None)]);
+        for cidr in self.reserved.iter().filter(|cidr| cidr.addr().is_ipv4()) {
+            rules.push(vec![is(arp_sender(), network(*cidr)), Statement::Drop(None)]);
+        }
+
+        rules.push(vec![is_not(port(), named(PINNED)), Statement::Accept(None)]);
         rules.push(vec![is(ether_type(), number(ARP)), Statement::Accept(None)]);
         for sender in [network(LINK_LOCAL), address(Ipv6Addr::UNSPECIFIED.into())] {
             let is_link_message = is(icmpv6_type(), set(LINK_MESSAGES.map(number)));

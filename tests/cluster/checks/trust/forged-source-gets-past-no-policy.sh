@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# A pod gets past no policy with a forged source address, a VLAN tag or a routed neighbour solicitation. A pod without a policy still routes
-# for others, and neighbour discovery works. A kernel without nftables for bridges is reported, and keeps its policies and its pods.
+# A pod gets past no policy with a forged source address, a VLAN tag or a routed neighbour solicitation. It claims no other pod's address in ARP.
+# A pod without a policy still routes for others, and neighbour discovery works.
+# A kernel without nftables for bridges is reported, and keeps its policies and its pods.
 . "$CHECKS/lib.sh"
 . "$CHECKS/networks/dual-stack.bash"
 cat >$D/bin/nft <<S
@@ -70,6 +71,14 @@ all='foreign friend impostor4 impostor6 ipv4 ipv6 node own router solicitation v
 arrives "no policy" "$all"; [ ${#misses[@]} = 0 ] || broken "not all arrives without a policy: $(tail -n 3 $D/background.log)"
 policy guarded 'ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}]}]'
 arrives "an ingress policy on another node" 'foreign friend own router solicitation'
+
+resolves() { on 1 sh -c "ip neighbour flush to $1; curl -s -m $SLOWDOWN $1; ip neighbour show to $1 | grep -q lladdr" && echo yes; }
+for ip in 10.42.0.201 198.18.5.8; do in_pod free ip address add $ip/32 dev eth0; done
+on 1 ip route add 198.18.5.8 dev "skiff$(host_id 1)" || broken
+is "ARP for a pod's own address" yes "$(resolves ${v4[free]})"
+is "ARP for an address outside the pods' range" yes "$(resolves 198.18.5.8)"
+is "ARP for another address of the pods' range" '' "$(resolves 10.42.0.201)"
+
 k delete networkpolicy guarded >/dev/null; policy jail 'policyTypes: [Egress]'
 outside_jail='friend impostor4 impostor6 router'
 arrives "an egress policy" "$outside_jail"
