@@ -10,7 +10,8 @@ from .part import PARTS, Scenario, Side, load_part
 from .player import Player
 from .shrink import shrink
 
-DIFFERENCES = Path(__file__).parents[3] / "docs/reference/differences.md"
+ROOT = Path(__file__).parents[3]
+DIFFERENCES = [ROOT / "docs/reference/differences.md", ROOT / "tests/upstream/differences.md"]
 
 
 class TwoStepFault(Player):
@@ -53,7 +54,7 @@ class Frame(unittest.TestCase):
         def plain(text: str) -> str:
             return re.sub(r"\s+", " ", text.replace("`", "")).lower()
 
-        documented = plain(DIFFERENCES.read_text())
+        documented = plain("\n".join(page.read_text() for page in DIFFERENCES))
         reasons = {rule.reason for name in PARTS for rule in load_part(name).accepted if not rule.reason.startswith("version: ")}
         self.assertEqual(sorted(reason for reason in reasons if plain(reason) not in documented), [])
 
