@@ -241,7 +241,7 @@ pub enum MemberCommand {
     List(AdminFlags),
     /// Show replication state and last contact of all servers
     Status(AdminFlags),
-    /// Remove a server permanently; to join again, it needs an empty data directory
+    /// Remove a server permanently; to join again, move the folder `server` out of its data directory
     Remove(MemberFlags),
     /// Make a learner a voting member before it has caught up
     Promote(MemberFlags),

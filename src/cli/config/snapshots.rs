@@ -101,7 +101,7 @@ pub struct S3Flags {
     /// S3 session token of temporary credentials
     #[arg(long, value_name = "TOKEN", env = "SKIFF_S3_SESSION_TOKEN", hide_env_values = true)]
     pub s3_session_token: Option<SecretText>,
-    /// Timeout of uploads and downloads in seconds
+    /// Seconds without progress after which an upload or download fails
     #[arg(long, value_name = "SECONDS", env = "SKIFF_S3_TIMEOUT", default_value_t = 300,
           value_parser = clap::value_parser!(u64).range(1..=86400))]
     pub s3_timeout: u64,

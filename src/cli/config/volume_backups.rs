@@ -35,7 +35,7 @@ pub struct VolumeBackupFlags {
     /// Memory of one restic process, such as 256Mi [default: by the size of the machine]
     #[arg(long, value_name = "BYTES", env = "SKIFF_VOLUME_BACKUP_MEMORY_LIMIT", value_parser = memory)]
     volume_backup_memory_limit: Option<u64>,
-    /// CPU of one restic process, such as 500m [default: by the size of the machine]
+    /// CPU of one restic process, such as 500m [default: no limit]
     #[arg(long, value_name = "CORES", env = "SKIFF_VOLUME_BACKUP_CPU_LIMIT", value_parser = cpu_millis)]
     volume_backup_cpu_limit: Option<u32>,
     /// Disk throughput of one restic process per second, such as 20Mi [default: no limit]
