@@ -47,7 +47,7 @@ class Accepted:
 
     # A regular expression for the whole path of the value, such as `pods/[^/]+/status/reason`.
     path: str
-    # Words that stand in docs/reference/differences.md; or "version: " and where the source of 1.36 shows that skiff is right.
+    # Words that stand in one of the two differences.md; or "version: " and where the source of 1.36 shows that skiff is right.
     reason: str
     # Gets the scenario, skiff's value and upstream's. An absent value is None.
     when: Callable[[Scenario, Any, Any], bool] = lambda scenario, ours, theirs: True

@@ -1,6 +1,6 @@
 """PersistentVolumeClaims and PersistentVolumes: binding, reclaiming and protection. No provisioner or driver runs.
 
-Some differences of docs/reference/differences.md would change all that follows them, so no scenario has them: a deleted claim that is
+Some differences of tests/upstream/differences.md would change all that follows them, so no scenario has them: a deleted claim that is
 pending or whose pod has ended, a bound volume that loses its claim's UID, and a reserved volume with more access modes than a free one.
 """
 

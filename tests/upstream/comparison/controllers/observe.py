@@ -7,7 +7,7 @@ from ..part import Json
 
 NUDGE = "example.com/nudge"
 TIMES = {"lastTransitionTime", "lastHeartbeatTime", "lastProbeTime", "lastPhaseTransitionTime", "timeAdded"}
-# Upstream's presence of this time depends on which change came first. skiff never writes it; see docs/reference/differences.md.
+# Upstream's presence of this time depends on which change came first. skiff never writes it; see tests/upstream/differences.md.
 TRIGGER_TIME = "endpoints.kubernetes.io/last-change-trigger-time"
 
 
