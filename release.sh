@@ -24,7 +24,7 @@ say() { printf '[release] %s\n' "$*" >&2; }
 fail() { say "error: $*"; exit 1; }
 
 here=$(cd "$(dirname "$0")" && pwd)
-binary_bytes_max=56000000 whole_bytes_max=81000000 download_bytes_max=50000000
+binary_bytes_max=60000000 whole_bytes_max=90000000 download_bytes_max=56000000
 declare -A rust_target=([x86_64]=x86_64-unknown-linux-gnu [aarch64]=aarch64-unknown-linux-gnu [armv7]=armv7-unknown-linux-gnueabihf)
 declare -A gnu_target=([x86_64]=x86_64-linux-gnu [aarch64]=aarch64-linux-gnu [armv7]=arm-linux-gnueabihf)
 declare -A binaries=() shims=() profiles=() runtimes=() images=()

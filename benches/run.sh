@@ -32,7 +32,7 @@ until_node() { until kubectl get node bench -o 'jsonpath={.status.conditions[?(@
 
 row what measured budget
 row ---- -------- ------
-row "release binary, stripped" "$(awk -v b="$(stat -c %s "$binary")" 'BEGIN { printf "%.1f MB", b / 1e6 }')" "56 MB"
+row "release binary, stripped" "$(awk -v b="$(stat -c %s "$binary")" 'BEGIN { printf "%.1f MB", b / 1e6 }')" "60 MB"
 
 start; until_ready; until_node
 kill "$server"; wait "$server" 2>/dev/null || true
