@@ -179,9 +179,13 @@ impl Provisioner {
                     let snap = self.cache.snapshot();
                     for (key, change) in &changes {
                         if NODE.is(key.resource()) {
-                            // What has failed may have waited for this node.
+                            // What has failed may have waited for this node. The backoff begins anew, because the next
+                            // attempt can fail too: the node's tunnel may follow later, or its job has ended meanwhile.
                             if change.after.is_none() || has_become_ready(change) {
-                                failures.keys().for_each(|key| queue.add(key.clone()));
+                                for (key, count) in &mut failures {
+                                    *count = 0;
+                                    queue.add(key.clone());
+                                }
                             }
                             continue;
                         }
