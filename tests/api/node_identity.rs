@@ -114,7 +114,8 @@ async fn deleting_a_node_ends_its_renewals_and_frees_its_name() {
 
     assert_eq!(second.join(&server, AGENT_TOKEN).await, 200);
     second.register(&server).await;
-    assert_eq!(first.join(&server, NO_TOKEN).await, 401);
+    // The name has another owner now, which tells a running agent to stop its pods.
+    assert_eq!(first.join(&server, NO_TOKEN).await, 403);
     assert_eq!(first.join(&server, AGENT_TOKEN).await, 403);
 }
 
