@@ -157,10 +157,15 @@ pub fn retired_script(command: &str, removed: &str, other: &str) -> String {
 fn wrapper(service: &Service, data_dir: &Path, purpose: &str, command: &str) -> String {
     let installed = quote(service.layout.binary());
     let previous = quote(service.layout.previous().join("skiff"));
+    let name = &service.name;
 
     format!(
         r#"#!/bin/sh
 # {purpose}
+if [ "${{SKIFF_INSTALL_NAME:-{name}}}" != {name} ]; then
+    echo "[skiff] error: this script is for the service {name}; instead, run: SKIFF_INSTALL_NAME=$SKIFF_INSTALL_NAME skiff {command}" >&2
+    exit 1
+fi
 {}
 # For when the configuration cannot be read.
 export SKIFF_INSTALL_LAST_DATA_DIR={}

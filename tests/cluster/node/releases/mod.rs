@@ -394,7 +394,9 @@ fn uninstalling_an_agent_keeps_the_server_beside_it() {
     m.run("mkdir -p data/server/tls node/agent/kubelet; program v1; unset SKIFF_INSTALL_NAME; install v1 server");
     m.run("unset SKIFF_INSTALL_NAME; SKIFF_DATA_DIR=$ROOT/node install v1 agent --token secret");
 
-    m.run("bin/skiff-uninstall.sh; bin/skiff-uninstall.sh; test ! -e node; test ! -e /etc/skiff/skiff-agent.env");
+    m.fails("SKIFF_INSTALL_NAME=skiff bin/skiff-uninstall.sh", "this script is for the service skiff-agent");
+    m.run("test -e node/agent/kubelet; unset SKIFF_INSTALL_NAME; bin/skiff-uninstall.sh; bin/skiff-uninstall.sh");
+    m.run("test ! -e node; test ! -e /etc/skiff/skiff-agent.env");
     m.run("test -e data/server/tls; test -e /run/skiff.ready; test -e bin/skiff");
 }
 
@@ -403,7 +405,7 @@ fn an_uninstalled_service_leaves_no_rollback_and_no_script_that_erases() {
     let m = Machine::start();
     let twin = "export SKIFF_INSTALL_NAME=twin SKIFF_DATA_DIR=$ROOT/twin";
     m.run(&format!("program v1; program v2; install v1; {twin}; install v1 server; install v2"));
-    m.run("test -e bin/.skiff/previous; bin/skiff-uninstall.sh");
+    m.run("test -e bin/.skiff/previous; SKIFF_INSTALL_NAME=twin bin/skiff-uninstall.sh");
 
     m.fails("bin/skiff rollback", "no previous version");
     m.run("mkdir -p twin/server/tls; bin/skiff-uninstall.sh | grep 'NAME=skiff-test skiff'; test -e twin/server/tls");
@@ -413,9 +415,8 @@ fn an_uninstalled_service_leaves_no_rollback_and_no_script_that_erases() {
 fn the_uninstaller_keeps_the_directory_of_another_service_or_of_k3s() {
     let m = Machine::start();
     m.run("mkdir -p data/server/tls; program v1; install v1; SKIFF_INSTALL_NAME=twin install v1 server");
-    m.run(
-        "bin/skiff-uninstall.sh | grep 'belongs to skiff-test'; test -e data/server/tls; test ! -e /etc/skiff/twin.env",
-    );
+    m.run("unset SKIFF_INSTALL_NAME; bin/skiff-uninstall.sh | grep 'belongs to skiff-test'");
+    m.run("test -e data/server/tls; test ! -e /etc/skiff/twin.env");
 
     m.run("mkdir data/agent; touch data/agent/k3scontroller.kubeconfig");
     m.run("$REAL uninstall | grep 'belongs to k3s'; test -e data/server/tls; test ! -e bin/skiff");
