@@ -80,11 +80,20 @@ pub struct Cri {
     channel: Channel,
 }
 
-/// Makes a call, waits for its result and updates the metrics.
+/// Makes a call, waits for its result up to a limit, and updates the metrics.
 macro_rules! call {
     ($service:expr, $rpc:ident($request:expr)) => {
-        RuntimeCall::start(stringify!($rpc)).end($service.clone().$rpc($request).await)
+        call!($service, $rpc($request), CALL_LIMIT)
     };
+    ($service:expr, $rpc:ident($request:expr), $limit:expr) => {{
+        let mut request = tonic::Request::new($request);
+        // A newer gRPC server resets the stream at its deadline, which looks like a lost connection. So ours comes first.
+        request.set_timeout($limit + Duration::from_secs(1));
+
+        let call = RuntimeCall::start(stringify!($rpc));
+        let answer = tokio::time::timeout($limit, $service.clone().$rpc(request)).await;
+        call.end(answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(DEADLINE_EXCEEDED))))
+    }};
 }
 
 /// Generates methods for simple calls.
@@ -92,8 +101,7 @@ macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident($service:ident . $rpc:ident, $request:ident { $($field:ident: $type:ty),* }) -> $answer:ty = $take:expr;)*) => {
         $($(#[$doc])*
         pub async fn $name(&self, $($field: $type),*) -> CriResult<$answer> {
-            let mut request = tonic::Request::new($request { $($field: $field.into()),* });
-            request.set_timeout(CALL_LIMIT);
+            let request = $request { $($field: $field.into()),* };
             let answer = call!(self.$service, $rpc(request))?.into_inner();
             Ok($take(answer))
         })*
@@ -148,10 +156,8 @@ impl Cri {
 
     /// Creates and starts a sandbox, including its network.
     pub async fn run_sandbox(&self, config: PodSandboxConfig, runtime_handler: &str) -> CriResult<String> {
-        let mut request =
-            tonic::Request::new(RunPodSandboxRequest { config: Some(config), runtime_handler: runtime_handler.into() });
-        request.set_timeout(CALL_LIMIT * 2);
-        Ok(call!(self.runtime, run_pod_sandbox(request))?.into_inner().pod_sandbox_id)
+        let request = RunPodSandboxRequest { config: Some(config), runtime_handler: runtime_handler.into() };
+        Ok(call!(self.runtime, run_pod_sandbox(request), CALL_LIMIT * 2)?.into_inner().pod_sandbox_id)
     }
 
     pub async fn sandbox(&self, id: &str) -> CriResult<Option<PodSandboxStatus>> {
@@ -189,9 +195,8 @@ impl Cri {
     /// Sends the stop signal, then SIGKILL after `grace_seconds`. Succeeds if the container does not exist.
     pub async fn stop_container(&self, id: &str, grace_seconds: i64) -> CriResult<()> {
         let grace_seconds = grace_seconds.clamp(0, WAIT_MAX.as_secs() as i64);
-        let mut request = tonic::Request::new(StopContainerRequest { container_id: id.into(), timeout: grace_seconds });
-        request.set_timeout(CALL_LIMIT + Duration::from_secs(grace_seconds as u64));
-        match call!(self.runtime, stop_container(request)) {
+        let request = StopContainerRequest { container_id: id.into(), timeout: grace_seconds };
+        match call!(self.runtime, stop_container(request), CALL_LIMIT + Duration::from_secs(grace_seconds as u64)) {
             Ok(_) => Ok(()),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
             Err(status) => Err(status.into()),
@@ -204,14 +209,8 @@ impl Cri {
     pub async fn exec_sync(&self, id: &str, cmd: &[String], limit: Duration) -> CriResult<ExecSyncResponse> {
         let limit = limit.min(WAIT_MAX);
         let timeout = limit.as_secs() as i64;
-        let mut request = tonic::Request::new(ExecSyncRequest { container_id: id.into(), cmd: cmd.to_vec(), timeout });
-        // A newer gRPC server resets the stream at its deadline, which looks like a lost connection. So ours comes first.
-        request.set_timeout(CALL_LIMIT + limit + Duration::from_secs(1));
-
-        let call = RuntimeCall::start("exec_sync");
-        let answer = tokio::time::timeout(CALL_LIMIT + limit, self.runtime.clone().exec_sync(request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(DEADLINE_EXCEEDED)));
-        Ok(call.end(answer)?.into_inner())
+        let request = ExecSyncRequest { container_id: id.into(), cmd: cmd.to_vec(), timeout };
+        Ok(call!(self.runtime, exec_sync(request), CALL_LIMIT + limit)?.into_inner())
     }
 
     pub async fn update_resources(&self, id: &str, linux: LinuxContainerResources) -> CriResult<()> {
@@ -267,7 +266,8 @@ impl Cri {
         sandbox_config: Option<PodSandboxConfig>,
     ) -> CriResult<String> {
         let request = pull_request(name, auth, sandbox_config);
-        Ok(call!(self.images, pull_image(request))?.into_inner().image_ref)
+        // A large image can take hours on a slow link.
+        Ok(call!(self.images, pull_image(request), WAIT_MAX)?.into_inner().image_ref)
     }
 }
 
@@ -296,6 +296,7 @@ mod tests {
 
         let unanswered = exec().await.unwrap_err();
         assert!(unanswered.is_timeout(), "{unanswered}");
+        assert!(cri.containers(&StringMap::default()).await.unwrap_err().is_timeout());
 
         let crash = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
