@@ -67,6 +67,11 @@ impl NameClaim {
     pub fn decide(&self) -> Result<Grant, Refusal> {
         let is_registered = matches!(self.node, NodeState::Worker | NodeState::ControlPlane);
 
+        // A server runs the node. The certificate of an agent that had the name before must not run its pods again.
+        if self.member_has_node && self.node == NodeState::ControlPlane && self.password != Password::Matches {
+            return Err(Refusal::OfServer);
+        }
+
         // A deleted node can register again with its certificate, but that does not bring its password back.
         match (self.token, self.password) {
             (Token::Missing, Password::Matches) if is_registered => return Ok(Grant::KeepPassword),
@@ -193,7 +198,11 @@ mod tests {
         let twin =
             NameClaim { is_member: true, member_has_node: true, ..claim(Token::Server, NotStored, ControlPlane) };
         assert_eq!(twin.decide(), Err(Refusal::OfServer));
-        assert_eq!(NameClaim { has_certificate: true, ..twin }.decide(), Ok(KeepPassword));
+        for token in [Token::Server, Token::Agent, Token::Missing] {
+            assert_eq!(NameClaim { has_certificate: true, token, ..twin }.decide(), Err(Refusal::OfServer));
+        }
+        // The server has dropped --disable-agent, and refuses to take the node of this agent.
+        assert_eq!(NameClaim { has_certificate: true, node: Worker, ..twin }.decide(), Ok(KeepPassword));
     }
 
     #[test]
