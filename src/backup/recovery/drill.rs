@@ -119,9 +119,13 @@ pub async fn guard_against_shares(data_dir: &Path) -> Result<Infallible> {
     }
 }
 
-pub(super) fn provisioned_paths(state: &State) -> Vec<String> {
+pub(super) fn provisioned_volumes(state: &State) -> Vec<Volume> {
     let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
-    state.range(&all).filter_map(Volume::new).filter(is_provisioned).filter_map(|volume| path_of(&volume)).collect()
+    state.range(&all).filter_map(Volume::new).filter(is_provisioned).collect()
+}
+
+fn provisioned_paths(state: &State) -> Vec<String> {
+    provisioned_volumes(state).iter().filter_map(|it| path_of(it)).collect()
 }
 
 fn exists(path: &str) -> Result<bool> {

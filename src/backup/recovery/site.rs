@@ -18,6 +18,7 @@ use skiff_backup::lineage::{Lineage, Saved, Stamp};
 use skiff_backup::name::Name;
 use skiff_backup::repositories::Destination;
 use skiff_backup::selection::{Candidate, choose};
+use skiff_client::volumes::Volume;
 use skiff_config::site::SiteFlags;
 use skiff_config::snapshots;
 use skiff_object::kind::NODE;
@@ -164,9 +165,9 @@ impl SiteSnapshot {
         &self.origin
     }
 
-    /// Returns the directories of the snapshot's local volumes, on whatever node.
-    pub fn volume_paths(&self) -> Vec<String> {
-        drill::provisioned_paths(&self.snapshot.state)
+    /// The local volumes that skiff has provisioned, on any node.
+    pub fn volumes(&self) -> Vec<Volume> {
+        drill::provisioned_volumes(&self.snapshot.state)
     }
 
     /// Whether the data directory has this cluster already. Its state may be newer than any snapshot then.

@@ -5,7 +5,7 @@
 //! server's node is replaced unasked. A directory that is older than a backup is a question for the user.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -19,6 +19,8 @@ use super::{ephemeral, snapshots, text};
 use skiff_admin::output::print;
 use skiff_base::beneath::Dir;
 use skiff_base::fs;
+use skiff_client::volumes::Volume;
+use skiff_client::volumes::local::path_of;
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
 use skiff_config::volume::Named;
 use skiff_host::ServerService;
@@ -26,14 +28,13 @@ use skiff_object::kind::{NODE, POD};
 use skiff_object::view::Node;
 use skiff_object::{ObjectRef, Options};
 use skiff_recovery::{Origin, SiteSnapshot, drill};
-use skiff_volume_api::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::backups::{BackupPhase, BackupState, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::last_change::{EXPECTS_CURRENT, LastChange};
 use skiff_volume_api::newest::UNASKED;
 use skiff_volume_api::relocation::PREFERS_DIRECTORY;
+use skiff_volumes::uncompared::{RESTORE_RECORD, Uncompared};
 
-/// This file in the data directory has the [`Record`], until the volumes of the lost node are back.
-const RECORD: &str = "server/restored-from.json";
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// The changes in one directory are searched for this long. A search that is cut off leads to a question at worst.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -55,6 +56,8 @@ struct Record {
     is_unasked: bool,
     /// The directories that this machine had before any pod started, until they are compared with the backups.
     last_changes: Option<BTreeMap<String, LastChange>>,
+    #[serde(flatten)]
+    uncompared: Uncompared,
 }
 
 impl Record {
@@ -129,10 +132,18 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
     // First, since nothing tells the lost node once the server has saved snapshots of its own.
     let data_dir = flags.data_dir()?;
     fs::private_dir(&data_dir.join("server"))?;
-    let record = data_dir.join(RECORD);
+    let record = data_dir.join(RESTORE_RECORD);
     let previous = fs::read_if_exists(&record)?;
-    let last_changes = Some(last_changes(snapshot.volume_paths()));
-    Record { origin: snapshot.origin().clone(), is_unasked: flags.snapshot.is_none(), last_changes }.write(&record)?;
+    let volumes = snapshot.volumes();
+    let held_paths =
+        volumes.iter().filter(|volume| is_backed_up(volume)).filter_map(|it| path_of(it)).map(PathBuf::from);
+    Record {
+        origin: snapshot.origin().clone(),
+        is_unasked: flags.snapshot.is_none(),
+        last_changes: Some(last_changes(volumes.iter().filter_map(|it| path_of(it)).collect())),
+        uncompared: Uncompared { held_paths: held_paths.collect() },
+    }
+    .write(&record)?;
 
     print(format!("restoring {}\n", snapshot.file().display()))?;
     let restored = snapshot.restore().await;
@@ -145,6 +156,10 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
         }
     }
     restored
+}
+
+fn is_backed_up(volume: &Volume) -> bool {
+    BackupState::of(volume.meta()).is_some_and(|state| state.last_backup_time.is_some())
 }
 
 /// A directory that cannot be read now is left to its node, since its disk may be mounted later.
@@ -178,12 +193,24 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
         bail!("this node does not answer: {}. Run the command again", silent.error);
     }
 
-    let record_file = flags.data_dir()?.join(RECORD);
+    let record_file = flags.data_dir()?.join(RESTORE_RECORD);
     let mut record = Record::read(&record_file)?;
     let mut lost = replaced_nodes(flags, &api, &inventory, &own).await?;
     lost.extend(lost_server(&api, &record.origin, &own).await?);
     for node in &lost {
         remove_node(&api, node).await?;
+    }
+
+    // This comes before the restores, which may take hours, because pods wait for it.
+    let stale = match &record.last_changes {
+        Some(last_changes) => stale_directories(&api, inventory.on(&own), last_changes).await?,
+        None => Vec::new(),
+    };
+    let in_doubt = inventory.on(&own).filter(|volume| stale.contains(&volume.named()));
+    let held_paths = in_doubt.map(|volume| PathBuf::from(&volume.path)).collect();
+    if record.uncompared.held_paths != held_paths {
+        record.uncompared = Uncompared { held_paths };
+        record.write(&record_file)?;
     }
 
     // The ephemeral volumes of a lost node have gone with its pods.
@@ -211,13 +238,12 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     }
 
     // The question is asked once, so that repeating the command is the answer that keeps the directories.
-    if let Some(last_changes) = record.last_changes.take() {
-        let stale = stale_directories(&api, inventory.on(&own), &last_changes).await?;
+    if record.last_changes.take().is_some() {
         record.write(&record_file)?;
         ensure!(
             stale.is_empty(),
-            "the cluster runs, but these claims have directories that may be older than their backups: {}. Restore the \
-             backups that are named above, or keep the directories. Then repeat this command",
+            "the cluster runs, but these claims have directories that may be older than their backups: {}. Their pods \
+             wait. Restore the backups that are named above, or keep the directories. Then repeat this command",
             text::joined(&stale)
         );
     }

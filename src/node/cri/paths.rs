@@ -60,6 +60,11 @@ impl Paths {
         }
     }
 
+    /// The directory that [`Self::of`] was given.
+    pub fn data_dir(&self) -> &Path {
+        self.kubelet.ancestors().nth(2).unwrap_or(&self.kubelet)
+    }
+
     /// Contains a directory for each pod.
     pub fn pods(&self) -> PathBuf {
         self.kubelet.join("pods")

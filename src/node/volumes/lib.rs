@@ -39,6 +39,7 @@ mod remote;
 pub mod subpath;
 mod syscalls;
 pub mod tokens;
+pub mod uncompared;
 mod unmounted;
 mod volume_dir;
 pub mod wanted;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::context::Context;
 use crate::volume_dir::{id_of, if_exists};
 use crate::wanted::{Source, Wanted};
-use crate::{VolumeError, blocking, local, mount_points, old_directories, operations};
+use crate::{VolumeError, blocking, local, mount_points, old_directories, operations, uncompared};
 use skiff_client::volumes::PROVISIONED_BY;
 use skiff_client::volumes::local::PROVISIONER;
 use skiff_object::kind::PERSISTENT_VOLUME;
@@ -24,6 +24,8 @@ use skiff_volume_api::mirror::Fence;
 const DIR: &str = "volume-fences";
 /// In the pod's directory. Each file has the name of the pod.
 const USES_DIR: &str = "local-volumes";
+const UNCOMPARED: &str =
+    "`skiff restore --step volumes` has to confirm that its directory is not older than its backups";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
@@ -78,19 +80,25 @@ pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &
     let pod_dir = ctx.paths.pod(pod.uid());
     let pod_name = format!("{}/{}", pod.namespace(), pod.name());
     let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &wanted.name);
+    let data_dir = ctx.paths.data_dir().to_owned();
+    let volume = wanted.name.clone();
     let entered = blocking(&path, move |path| {
         let _alone = lock;
         // After the restore of a snapshot, the volume may name its old directory again.
         old_directories::keep_within(&state, path)?;
         if is_lost(path, &entry)? {
-            return Ok(false);
+            return Ok(Err(GuardError::Lost { volume, path: path.to_owned() }));
         }
+        if uncompared::is_held(&data_dir, path)? {
+            return Ok(Err(GuardError::Held { volume, holder: UNCOMPARED.into() }));
+        }
+
         remove(&state, path)?;
         // Earlier versions have recorded none, and an administrator may have moved the directory to another disk.
         mount_points::note(&state, path);
-        record_use(&pod_dir, &pod_name, path).map(|()| true)
+        record_use(&pod_dir, &pod_name, path).map(Ok)
     });
-    if entered.await? { Ok(()) } else { Err(GuardError::Lost { volume: wanted.name.clone(), path }.into()) }
+    Ok(entered.await??)
 }
 
 /// Whether the source of a container's mount is the directory, a part of it, or its entry in a pod's directory. Blocks.
