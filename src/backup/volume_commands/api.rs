@@ -16,7 +16,7 @@ use skiff_client::volumes::local::LIST_PATH;
 use skiff_client::{Client, DeleteOptions};
 use skiff_config::values::DnsName;
 use skiff_config::volume::Named;
-use skiff_object::kind::{NODE, PERSISTENT_VOLUME_CLAIM};
+use skiff_object::kind::{NODE, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::{Kind, ObjectRef, Options, Reason, Status, Timestamp, User};
 use skiff_volume_api::mirror::{DirectoryState, INSPECT_PATH, INSPECTED_MAX, Inspect};
 
@@ -57,6 +57,11 @@ impl Api {
 
     pub async fn node(&self, name: &str) -> Result<Option<ObjectRef>, Status> {
         self.client.find(&NODE, "", name).await
+    }
+
+    pub async fn pods_on(&self, node: &str) -> Result<Vec<ObjectRef>, Status> {
+        let options = Options { field_selector: format!("spec.nodeName={node}"), ..Options::default() };
+        Ok(self.client.list(&POD, "", options).await?.items)
     }
 
     /// Deletes this very object, if it is still there.

@@ -24,9 +24,9 @@ use skiff_client::volumes::local::path_of;
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
 use skiff_config::volume::Named;
 use skiff_host::ServerService;
+use skiff_object::ObjectRef;
 use skiff_object::kind::{NODE, POD};
 use skiff_object::view::Node;
-use skiff_object::{ObjectRef, Options};
 use skiff_recovery::{Origin, SiteSnapshot, drill};
 use skiff_volume_api::backups::{BackupPhase, BackupState, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::coverage::Exclusion;
@@ -282,7 +282,8 @@ async fn stale_directories(
     volumes: impl Iterator<Item = &LocalVolume>,
     last_changes: &BTreeMap<String, LastChange>,
 ) -> Result<Vec<Named>> {
-    let kept = volumes.filter(|volume| !volume.missing && !volume.is_ephemeral && volume.last_backup_time.is_some());
+    // The first backup of a volume may have followed the snapshot.
+    let kept = volumes.filter(|volume| !volume.missing && !volume.is_ephemeral);
     let requests = kept.map(|volume| {
         let last_change = last_changes.get(&volume.path).map(|LastChange(nanos)| nanos.to_string());
         Request::restore_if_missing(&volume.named()).with_annotation(EXPECTS_CURRENT, last_change.unwrap_or_default())
@@ -363,14 +364,13 @@ fn takes_over(origin: &Origin, own: &str) -> bool {
 }
 
 /// Also deletes its pods, which would hold their names and claims until the garbage collector finds them.
-async fn remove_node(api: &Api, name: &str) -> Result<()> {
+pub(crate) async fn remove_node(api: &Api, name: &str) -> Result<()> {
     if let Some(node) = api.node(name).await? {
         api.delete(&NODE, &node, Some(0)).await?;
         print(format!("deleted the lost node {name}\n"))?;
     }
 
-    let options = Options { field_selector: format!("spec.nodeName={name}"), ..Options::default() };
-    for pod in api.client.list(&POD, "", options).await?.items {
+    for pod in api.pods_on(name).await? {
         api.delete(&POD, &pod, Some(0)).await?;
     }
     Ok(())

@@ -62,7 +62,7 @@ impl Paths {
 
     /// The directory that [`Self::of`] was given.
     pub fn data_dir(&self) -> &Path {
-        self.kubelet.ancestors().nth(2).unwrap_or(&self.kubelet)
+        self.containerd.ancestors().nth(2).unwrap_or(&self.containerd)
     }
 
     /// Contains a directory for each pod.

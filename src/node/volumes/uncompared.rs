@@ -1,6 +1,7 @@
-//! Keeps pods from the directories that `skiff restore` has not yet compared with their backups.
+//! Keeps pods, backups and moves from the directories that `skiff restore` has not yet compared with their backups.
 //!
 //! Such a directory may be an old image. What a pod wrote there would be lost when the user then takes the backup.
+//! A backup of it would pass for the newest state, and a move would take it to a node that does not hold it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,13 @@ pub struct Uncompared {
     pub held_paths: BTreeSet<PathBuf>,
 }
 
-pub(crate) fn is_held(data_dir: &Path, path: &Path) -> io::Result<bool> {
+/// Fails if the directory is held.
+pub fn check(data_dir: &Path, path: &Path) -> io::Result<()> {
+    let why = "the directory may be older than its backups, and waits for `skiff restore --step volumes`";
+    if is_held(data_dir, path)? { Err(io::Error::other(why)) } else { Ok(()) }
+}
+
+fn is_held(data_dir: &Path, path: &Path) -> io::Result<bool> {
     let file = data_dir.join(RESTORE_RECORD);
     let Some(json) = if_exists(fs::read(&file))? else { return Ok(false) };
     let record: Uncompared = serde_json::from_slice(&json).map_err(|error| {

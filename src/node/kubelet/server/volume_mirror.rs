@@ -21,7 +21,7 @@ use skiff_object::tree::to_tree;
 use skiff_volume_api::last_change::LastChangeRequest;
 use skiff_volume_api::mirror::{self as wire, Action, Fence, Inspect};
 use skiff_volumes::mirror::{self, MirrorError, Node};
-use skiff_volumes::operations;
+use skiff_volumes::{operations, uncompared};
 
 pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, Failure> {
     let is_inspection = request.uri().path().trim_end_matches('/') == wire::INSPECT_PATH;
@@ -55,8 +55,13 @@ async fn execute(ctx: &Context, request: wire::Request, data: Bytes) -> Result<V
     let now_seconds = i64::try_from(ctx.clock.wall_nanos() / 1_000_000_000).unwrap_or(0);
     let node = Node { state: ctx.paths.kubelet.clone(), pods: ctx.paths.pods(), now_seconds };
     let mirrors = ctx.volumes.volume_mirrors.clone();
+    let data_dir = ctx.paths.data_dir().to_owned();
     Scope::blocking(move || {
         let _alone = lock;
+        if matches!(request.action, Action::Read { position: None, .. }) {
+            uncompared::check(&data_dir, request.path.as_ref())
+                .map_err(|error| Failure::bad_request(format!("{}: {error}", request.path)))?;
+        }
         mirrors.execute(&node, &request, &data).map_err(|error| failure(&error, &request.path))
     })
     .await

@@ -128,7 +128,13 @@ impl<'a> Backup<'a> {
     async fn open(run: &'a Run<'a>, job: &'a BackupJob, notes: &mut Notes) -> Result<Self, JobError> {
         let path = job.path.clone();
         let copies = run.ctx.volumes.volume_copies.clone();
-        let source = Arc::new(blocking("open the volume", &job.path, move || Source::open(&path, &copies)).await?);
+        let data_dir = run.ctx.paths.data_dir().to_owned();
+        let open = move || {
+            skiff_volumes::uncompared::check(&data_dir, path.as_ref())?;
+            Source::open(&path, &copies)
+        };
+        let source = Arc::new(blocking("open the volume", &job.path, open).await?);
+
         let repository = run.repository(&job.access, job.limits);
         repository.init().await?;
         let version = repository.version().await?;

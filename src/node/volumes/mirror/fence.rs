@@ -24,8 +24,6 @@ use skiff_volume_api::mirror::Fence;
 const DIR: &str = "volume-fences";
 /// In the pod's directory. Each file has the name of the pod.
 const USES_DIR: &str = "local-volumes";
-const UNCOMPARED: &str =
-    "`skiff restore --step volumes` has to confirm that its directory is not older than its backups";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
@@ -89,9 +87,7 @@ pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &
         if is_lost(path, &entry)? {
             return Ok(Err(GuardError::Lost { volume, path: path.to_owned() }));
         }
-        if uncompared::is_held(&data_dir, path)? {
-            return Ok(Err(GuardError::Held { volume, holder: UNCOMPARED.into() }));
-        }
+        uncompared::check(&data_dir, path)?;
 
         remove(&state, path)?;
         // Earlier versions have recorded none, and an administrator may have moved the directory to another disk.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The disk that survives a server has an image of a volume from before its newest backup. `skiff restore` asks, under the old node name and
 # under a new one, although the volume is written to after the restore. It does not ask about a volume that is as it was in its backup.
-# No pod starts on the old image before the answer. A VolumeSnapshot on the disk goes to the new node.
+# No pod starts on the old image before the answer, and it is not backed up. A VolumeSnapshot on the disk goes to the new node.
 . "$CHECKS/lib.sh"
 . "$CHECKS/backups/backups.bash"
 . "$CHECKS/disks/snapshots.bash"
@@ -16,13 +16,15 @@ restore_objects() { must restore --step snapshot --snapshot "$(basename $STORE/l
 user_of() { pod $1-user '' "volumes: [{name: v, persistentVolumeClaim: {claimName: $1}}]" 'volumeMounts: [{name: v, mountPath: /v}]'; }
 ask_and_answer() {
   export LAB_KUBECONFIG=$D/kc$host
-  lab start $L $host server --write-kubeconfig $LAB_KUBECONFIG --token $TOKEN --volume-backup-schedule-cron never "${DESTINATION[@]}"
+  lab start $L $host server --kubelet-root-dir $D/$host/kubelet \
+    --write-kubeconfig $LAB_KUBECONFIG --token $TOKEN --volume-backup-schedule-cron never "${DESTINATION[@]}"
   said=$(restore --step volumes --kubeconfig $LAB_KUBECONFIG); is "the exit code as n$host" 1 $?
   is "the question" '.*may be older than the backup friday.*skiff volume restore default/db --backup friday.*' "$said"
   is "failures" 1 "$(grep -c ': failed: ' <<<"$said")"
   user_of db; user_of idle; running pod/idle-user
   is "the pod of the old image" Pending "$(field pod/db-user .status.phase)"
   [ $host = 2 ] || is "its reason" yes "$(works "warnings involvedObject.name=db-user | grep 'skiff restore --step volumes'")"
+  [ $host = 2 ] || is "its backup" '.*skiff restore --step volumes.*' "$(volume backup db 2>&1)"
   k delete pod db-user idle-user >/dev/null
   must volume restore db --backup friday --yes; must restore --step volumes --kubeconfig $LAB_KUBECONFIG
   is "the data" 'friday same' "$(cat $(directory_of db)/note $(directory_of idle)/note | xargs)"
