@@ -124,7 +124,11 @@ async fn stream(
     }
     let credential = server.credential(&progress)?;
     let (near, written) = writer();
-    match sessions.deliver(&node, id, Ok(connection(bytes_of(credential.guard(body)), near))) {
+    let hang_up = sessions.hang_up_on_drop(&node, id);
+    let incoming = bytes_of(credential.guard(body)).inspect(move |_| {
+        let _until_dropped = &hang_up;
+    });
+    match sessions.deliver(&node, id, Ok(connection(incoming, near))) {
         true => Ok(Answer::new(credential.guard(Body::from_stream(written)))),
         false => Err(Status::new(Reason::Gone, "the dial request is no longer pending")),
     }

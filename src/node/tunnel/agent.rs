@@ -9,13 +9,14 @@ use std::time::Duration;
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::failover;
 use super::pool::{Server, ServerPool};
-use super::{DialRequest, SESSION, STREAM, STREAM_ERROR, STREAM_ID, body_of, bytes_of, writer};
+use super::{DialRequest, HANG_UP, SESSION, STREAM, STREAM_ERROR, STREAM_ID, body_of, bytes_of, writer};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::rand::{RandRef, SystemRand};
@@ -31,6 +32,8 @@ const UNSUPPORTED_RETRY: Duration = Duration::from_secs(300);
 const SETTLED: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A target has this long to read what the server has sent before it hung up.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum concurrent connections, across all servers.
 const STREAMS_MAX: usize = 1_000;
 /// Maximum length of a dial request.
@@ -46,13 +49,15 @@ pub struct Agent {
     user: String,
     resolve: Resolve,
     streams: Semaphore,
+    /// The connections by server and ID. The removal of an entry ends its connection.
+    open: Mutex<HashMap<(Endpoint, u64), oneshot::Sender<()>>>,
     rand: RandRef,
 }
 
 impl Agent {
     pub fn new(pool: Arc<ServerPool>, user: &str, resolve: Resolve) -> Arc<Self> {
         let (user, streams, rand) = (user.to_owned(), Semaphore::new(STREAMS_MAX), SystemRand::shared());
-        Arc::new(Self { pool, user, resolve, streams, rand })
+        Arc::new(Self { pool, user, resolve, streams, open: Mutex::default(), rand })
     }
 
     /// Keeps a session with every server until the scope stops.
@@ -170,6 +175,9 @@ impl Agent {
             while let Some(end) = lines.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = lines.drain(..=end).collect();
                 match serde_json::from_slice::<DialRequest>(&line) {
+                    Ok(request) if request.target == HANG_UP => {
+                        self.open.lock().remove(&(server.endpoint.clone(), request.id));
+                    }
                     Ok(request) => {
                         let (agent, server) = (self.clone(), server.clone());
                         #[expect(clippy::disallowed_methods, reason = "one stream")]
@@ -200,10 +208,14 @@ impl Agent {
         let (to_server, body) = writer();
         let Ok(request) = request.body(body_of(body)) else { return };
 
+        let abandoned = self.abandoned(server, id);
         let result = match (server.remote.stream(&self.user, request).await, connected) {
-            (Ok(answer), Ok(stream)) if answer.status().is_success() => {
+            (Ok(answer), Ok(mut stream)) if answer.status().is_success() => {
                 let tunnel = Side { source: bytes_of(answer.into_body()), sink: Writer(to_server) };
-                relay::run(tunnel, relay::plain(stream)).await
+                tokio::select! {
+                    ended = relay::run(tunnel, relay::plain(&mut stream)) => ended,
+                    () = abandoned => stream.set_zero_linger(),
+                }
             }
             (Ok(_), _) => Ok(()), // the request was cancelled
             (Err(failure), _) => Err(io::Error::other(failure.status)),
@@ -211,6 +223,18 @@ impl Agent {
         if let Err(error) = result {
             // The connection's endpoints handle its errors.
             tracing::trace!(address = target, %error, "a connection through the tunnel ended");
+        }
+    }
+
+    /// Ends when the server has hung up, and the target has had its time to read the rest.
+    fn abandoned(&self, server: &Server, id: u64) -> impl Future<Output = ()> + use<> {
+        let (entry, hung_up) = oneshot::channel();
+        let mut open = self.open.lock();
+        open.retain(|_, entry| !entry.is_closed());
+        open.insert((server.endpoint.clone(), id), entry);
+        async {
+            let _ = hung_up.await;
+            sleep(DRAIN_TIMEOUT).await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Connection, DialRequest};
+use super::{Connection, DialRequest, HANG_UP};
 
 /// Maximum sessions per node. An agent may reconnect before the server detects that its old session is dead.
 const SESSIONS_PER_NODE_MAX: usize = 4;
@@ -82,6 +82,11 @@ impl Sessions {
         waiting.is_some_and(|waiting| waiting.send(connected).is_ok())
     }
 
+    /// Returns a guard that tells the agent of the end of its connection `id` when it is dropped.
+    pub fn hang_up_on_drop(self: &Arc<Self>, node: &str, id: u64) -> impl Send + use<> {
+        HangUp { sessions: self.clone(), node: node.to_owned(), id }
+    }
+
     fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -127,6 +132,20 @@ struct PendingDial<'a> {
 impl Drop for PendingDial<'_> {
     fn drop(&mut self) {
         self.session.pending.lock().remove(&self.id);
+    }
+}
+
+struct HangUp {
+    sessions: Arc<Sessions>,
+    node: String,
+    id: u64,
+}
+
+impl Drop for HangUp {
+    fn drop(&mut self) {
+        if let Some(session) = self.sessions.nodes.lock().get(&self.node).and_then(|of_node| of_node.last()) {
+            let _ = session.requests.try_send(DialRequest { id: self.id, target: HANG_UP.into() });
+        }
     }
 }
 
