@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, HOST, SET_COOKIE, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
@@ -25,6 +26,12 @@ use skiff_base::hex::hex;
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 /// How often a request may be sent to an external name. A few clusters in a row are no loop.
 const PASSES_MAX: usize = 4;
+/// For how long a backend's machine may be silent if another endpoint can take the request. One probe may get lost.
+const SILENCE_BEFORE_RETRY: Duration = Duration::from_millis(2_500);
+/// For how long it may be silent if the request would fail.
+const SILENCE_BEFORE_FAILURE: Duration = Duration::from_secs(10);
+/// A body of this size fits into the window of a backend that does not read.
+const SMALL_BODY_BYTES: u64 = 8 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
@@ -99,9 +106,12 @@ pub async fn send(
 pub async fn connect(pool: &Pool, upstream: &Upstream, policy: &Policy) -> Result<TcpStream, ForwardError> {
     let mut failure = ForwardError::NoEndpoints;
     let endpoints = endpoints(pool, upstream, policy).await?;
-    for address in candidates(upstream, &endpoints, None).take(policy.tries) {
-        match connect_in_time(address, policy, skiff_transport::tcp(address)).await {
-            Ok(stream) => return Ok(stream),
+    for address in candidates(pool, upstream, &endpoints, None).take(policy.tries) {
+        match connect_in_time(pool, address, policy, skiff_transport::tcp(address)).await {
+            Ok(stream) => {
+                pool.unanswered.note_answer(address);
+                return Ok(stream);
+            }
             Err(error) => failure = error,
         }
     }
@@ -128,12 +138,12 @@ async fn attempt(
     let endpoints = endpoints(pool, upstream, policy).await?;
     let (pinned, tls) = (pinned_endpoint(&endpoints, policy, request.headers()), upstream.tls.as_deref());
     let mut failure = ForwardError::NoEndpoints;
-    for (number, address) in candidates(upstream, &endpoints, pinned).take(policy.tries).enumerate() {
+    for (number, address) in candidates(pool, upstream, &endpoints, pinned).take(policy.tries).enumerate() {
         let endpoint = (address, upstream.protocol, tls.map(|tls| tls.id));
         // A retry takes a new connection: if one idle connection was stale, others may be.
         let mut sender = match (number == 0).then(|| pool.reuse(endpoint)).flatten() {
             Some(sender) => sender,
-            None => match Box::pin(connect_in_time(address, policy, pool.connect(endpoint, tls))).await {
+            None => match Box::pin(connect_in_time(pool, address, policy, pool.connect(endpoint, tls))).await {
                 Ok(sender) => sender,
                 Err(error) => {
                     failure = error;
@@ -142,11 +152,18 @@ async fn attempt(
             },
         };
         let is_repeatable = request.method().is_idempotent() && matches!(request.body(), Either::Left(_));
+        // The other requests on a connection of HTTP/2 would end with this one.
+        let is_alone = matches!(upstream.protocol, Protocol::Http | Protocol::Https);
+        let can_move = is_repeatable && is_alone && endpoints.len() > 1 && number + 1 < policy.tries;
+        let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
+        let silence_max = is_small.then_some(if can_move { SILENCE_BEFORE_RETRY } else { SILENCE_BEFORE_FAILURE });
+
         let spare = is_repeatable.then(|| copy(request)).flatten();
         let spare = spare.unwrap_or_else(|| Request::new(Either::Left(Full::default())));
-        match sender.send(std::mem::replace(request, spare)).await {
+        match sender.send(std::mem::replace(request, spare), silence_max).await {
             Ok(mut response) => {
-                if let Some(name) = policy.affinity_cookie.as_ref().filter(|_| pinned.is_none() || number > 0)
+                if let Some(name) =
+                    policy.affinity_cookie.as_ref().filter(|_| pinned.is_none_or(|at| endpoints[at] != address))
                     && let Ok(cookie) = format!("{name}={}; Path=/; HttpOnly", affinity_id(address)).try_into()
                 {
                     response.headers_mut().append(SET_COOKIE, cookie);
@@ -156,6 +173,7 @@ async fn attempt(
             Err(mut error) => {
                 let unsent = error.take_message();
                 failure = error.into_error().into();
+                pool.unanswered.note_failure(address, &failure);
                 match unsent {
                     Some(unsent) => *request = unsent,
                     None if is_repeatable => (),
@@ -194,19 +212,32 @@ pub fn count_pass(headers: &mut HeaderMap) -> Result<(), ForwardError> {
     Ok(())
 }
 
-/// The endpoints in the order to try them: round robin, unless `first` is given.
-fn candidates(upstream: &Upstream, endpoints: &[SocketAddr], first: Option<usize>) -> impl Iterator<Item = SocketAddr> {
-    let first = first.unwrap_or_else(|| upstream.sequence.advance() as usize % endpoints.len().max(1));
-    endpoints.iter().copied().cycle().skip(first)
+/// The endpoints in the order to try them: round robin, unless `first` is given. Those that did not answer are passed over.
+fn candidates(
+    pool: &Pool,
+    upstream: &Upstream,
+    endpoints: &[SocketAddr],
+    first: Option<usize>,
+) -> impl Iterator<Item = SocketAddr> {
+    let mut next = first.unwrap_or_else(|| upstream.sequence.advance() as usize % endpoints.len().max(1));
+    std::iter::from_fn(move || {
+        let at = pool.unanswered.skip(endpoints, next);
+        next = at + 1;
+        endpoints.get(at).copied()
+    })
 }
 
 async fn connect_in_time<T>(
+    pool: &Pool,
     address: SocketAddr,
     policy: &Policy,
     connecting: impl Future<Output = io::Result<T>>,
 ) -> Result<T, ForwardError> {
     let result = tokio::time::timeout(policy.connect_timeout, connecting).await;
-    result.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| ForwardError::Connect(address, error))
+    let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    result
+        .inspect_err(|error| pool.unanswered.note_failure(address, error))
+        .map_err(|error| ForwardError::Connect(address, error))
 }
 
 /// Gives the request the target form and the framing of the backend's protocol.

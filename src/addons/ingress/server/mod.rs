@@ -15,6 +15,7 @@ mod forward;
 mod headers;
 mod links;
 mod listeners;
+mod liveness;
 mod memory;
 mod pool;
 pub mod proxy_protocol;

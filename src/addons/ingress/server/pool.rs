@@ -18,6 +18,7 @@ use super::super::rule::Protocol;
 use super::super::trust::{BackendTls, Fingerprint};
 use super::body::RequestBody;
 use super::connection::Stream;
+use super::liveness::{Unanswered, Watch, WatchedStream};
 use super::resolver::Resolver;
 use super::{Executor, HEAD_BYTES_MAX};
 use skiff_base::service::Scope;
@@ -38,6 +39,7 @@ pub type Endpoint = (SocketAddr, Protocol, Option<Fingerprint>);
 
 pub struct Pool {
     pub resolver: Resolver,
+    pub unanswered: Unanswered,
     scope: Scope,
     idle: Mutex<Idle>,
 }
@@ -51,9 +53,9 @@ struct Idle {
 }
 
 pub enum Sender {
-    Http1(http1::SendRequest<RequestBody>),
+    Http1(http1::SendRequest<RequestBody>, Watch),
     /// Stays in the pool while it is used. The references count its streams.
-    Http2(Arc<http2::SendRequest<RequestBody>>),
+    Http2(Arc<http2::SendRequest<RequestBody>>, Watch),
 }
 
 /// Holds a connection until its response has been read.
@@ -65,7 +67,12 @@ pub struct Lease {
 
 impl Pool {
     pub fn new(scope: Scope) -> Arc<Self> {
-        Arc::new(Self { resolver: Resolver::default(), scope, idle: Mutex::default() })
+        Arc::new(Self {
+            resolver: Resolver::default(),
+            unanswered: Unanswered::default(),
+            scope,
+            idle: Mutex::default(),
+        })
     }
 
     /// The most recently used connection that can take a request.
@@ -73,9 +80,9 @@ impl Pool {
         let idle = &mut *self.lock();
         let senders = idle.senders.get_mut(&endpoint)?;
         let index = senders.iter().rposition(|(sender, _)| sender.is_ready())?;
-        if let (Sender::Http2(shared), was_used) = &mut senders[index] {
+        if let (Sender::Http2(shared, watch), was_used) = &mut senders[index] {
             *was_used = true;
-            return Some(Sender::Http2(shared.clone()));
+            return Some(Sender::Http2(shared.clone(), watch.clone()));
         }
         idle.count -= 1;
         Some(senders.remove(index).0)
@@ -83,7 +90,9 @@ impl Pool {
 
     pub async fn connect(self: &Arc<Self>, endpoint: Endpoint, tls: Option<&BackendTls>) -> io::Result<Sender> {
         let (address, protocol, _) = endpoint;
-        let mut stream: Stream = Box::new(tcp(address).await?);
+        let (stream, watch) = WatchedStream::new(tcp(address).await?);
+        self.unanswered.note_answer(address);
+        let mut stream: Stream = Box::new(stream);
         if matches!(protocol, Protocol::Https | Protocol::H2) {
             let (mut config, name) = match tls {
                 Some(tls) => (tls.config()?, tls.server_name.clone()),
@@ -102,15 +111,15 @@ impl Pool {
             let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
             #[expect(clippy::disallowed_methods, reason = "one connection")]
             self.scope.spawn("backend", async { _ = connection.with_upgrades().await });
-            return Ok(Sender::Http1(sender));
+            return Ok(Sender::Http1(sender, watch));
         }
         let handshake = http2::handshake(Executor(self.scope.clone()), TokioIo::new(stream));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         #[expect(clippy::disallowed_methods, reason = "one connection")]
         self.scope.spawn("backend", async { _ = connection.await });
         let shared = Arc::new(sender);
-        self.keep(endpoint, Sender::Http2(shared.clone()));
-        Ok(Sender::Http2(shared))
+        self.keep(endpoint, Sender::Http2(shared.clone(), watch.clone()));
+        Ok(Sender::Http2(shared, watch))
     }
 
     pub fn lease(self: &Arc<Self>, endpoint: Endpoint, sender: Sender) -> Lease {
@@ -155,27 +164,29 @@ impl Sender {
     pub fn send(
         &mut self,
         request: Request<RequestBody>,
+        silence_max: Option<Duration>,
     ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>> {
-        match self {
-            Self::Http1(sender) => Either::Left(sender.try_send_request(request)),
-            Self::Http2(shared) => Either::Right((**shared).clone().try_send_request(request)),
-        }
+        let (response, watch) = match self {
+            Self::Http1(sender, watch) => (Either::Left(sender.try_send_request(request)), watch),
+            Self::Http2(shared, watch) => (Either::Right((**shared).clone().try_send_request(request)), watch),
+        };
+        watch.wait(response, silence_max)
     }
 
     fn is_ready(&self) -> bool {
         match self {
-            Self::Http1(sender) => sender.is_ready(),
-            Self::Http2(shared) => shared.is_ready() && Arc::strong_count(shared) <= STREAMS_MAX,
+            Self::Http1(sender, _) => sender.is_ready(),
+            Self::Http2(shared, _) => shared.is_ready() && Arc::strong_count(shared) <= STREAMS_MAX,
         }
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Some(Sender::Http1(sender)) = self.sender.take()
+        if let Some(Sender::Http1(sender, watch)) = self.sender.take()
             && !sender.is_closed()
         {
-            self.pool.keep(self.endpoint, Sender::Http1(sender));
+            self.pool.keep(self.endpoint, Sender::Http1(sender, watch));
         }
     }
 }
