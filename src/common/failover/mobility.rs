@@ -1,0 +1,204 @@
+//! Which pods leave a dead machine, and which of them may run only once.
+
+use skiff_client::ObjectView;
+use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
+use skiff_object::view::{AUTONOMOUS_LABEL, Node, Pod, Taint, node_matches, untolerated};
+use skiff_object::{Key, ObjectRef, Tree, TreePath};
+
+/// The later variants are the more careful ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mobility {
+    /// A second copy does no harm, so suspicion is enough to replace the pod.
+    Replaceable,
+    /// The pod is replaced only when its node is fenced.
+    Exclusive,
+    /// The pod could not start elsewhere, or would lose data there. Fail-over neither ends nor replaces it.
+    Stays,
+}
+
+/// Finds an object by its key.
+pub type Lookup<'a> = &'a dyn Fn(&Key) -> Option<ObjectRef>;
+
+/// `storage` is the result of [`of_storage`], and `nodes` are all nodes.
+pub fn of_pod(pod: &ObjectView<Pod>, storage: Mobility, nodes: &[ObjectView<Node>]) -> Mobility {
+    let is_own = |node: &ObjectView<Node>| node.name() == pod.spec.node_name;
+    let is_autonomous = nodes.iter().any(|node| is_own(node) && node.meta().label(AUTONOMOUS_LABEL) == Some("true"));
+    let has_other_place = nodes.iter().any(|node| !is_own(node) && selects(pod, node));
+    if is_autonomous || !has_other_place || waits_for_its_node(pod) || names_its_node(pod) {
+        return Mobility::Stays;
+    }
+    of_owner(pod, storage)
+}
+
+fn of_owner(pod: &ObjectView<Pod>, storage: Mobility) -> Mobility {
+    match pod.meta().controller().map(|owner| owner.kind.as_str()) {
+        None | Some("DaemonSet" | "Node") => Mobility::Stays,
+        Some("StatefulSet") => storage.max(Mobility::Exclusive),
+        Some("ReplicaSet" | "ReplicationController") => storage,
+        // Nothing says whether a Job or an operator can bear a second copy, or the end of a pod that is only cut off.
+        Some(_) if storage == Mobility::Replaceable => Mobility::Stays,
+        Some(_) => storage,
+    }
+}
+
+/// Whether it takes the labels of the other nodes to tell if this pod is exclusive.
+pub fn needs_labels(pod: &ObjectView<Pod>, storage: Mobility) -> bool {
+    let has_selector =
+        !pod.spec.node_selector.is_empty() || pod.spec.affinity.as_ref().is_some_and(|it| it.node_affinity.is_some());
+    has_selector && of_owner(pod, storage) == Mobility::Exclusive
+}
+
+/// What the pod's volumes allow. Returns `None` while a claim is missing or not bound.
+pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Mobility> {
+    let tree = pod.object().tree();
+    let inline = tree.items("spec.volumes").iter().map(|volume| of_inline_volume(&tree, volume));
+    let mut mobility = inline.max().unwrap_or(Mobility::Replaceable);
+
+    for key in claim_keys(pod) {
+        let claim = find(&key)?;
+        let volume = find(&volume_key(&claim)?)?;
+        mobility = mobility.max(of_claim(&claim.tree(), &volume.tree()));
+    }
+    Some(mobility)
+}
+
+/// Ephemeral claims are left out, since the next pod gets new ones.
+pub fn claim_keys(pod: &ObjectView<Pod>) -> Vec<Key> {
+    let claims = pod.spec.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    claims.map(|claim| PERSISTENT_VOLUME_CLAIM.key(pod.namespace(), &claim.claim_name)).collect()
+}
+
+pub fn volume_key(claim: &ObjectRef) -> Option<Key> {
+    let claim = claim.tree();
+    Some(claim.text("spec.volumeName")).filter(|name| !name.is_empty()).map(|name| PERSISTENT_VOLUME.key("", name))
+}
+
+/// Whether the pod's successor could go to this other node now, as far as labels and taints tell.
+pub fn could_move_to(pod: &Pod, node: &ObjectView<Node>) -> bool {
+    node.name() != pod.spec.node_name
+        && node.is_ready()
+        && selects(pod, node)
+        && untolerated(&node.spec.taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
+}
+
+fn selects(pod: &Pod, node: &ObjectView<Node>) -> bool {
+    node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
+}
+
+/// A toleration without an end is Kubernetes' way to keep a pod on an unreachable node.
+fn waits_for_its_node(pod: &Pod) -> bool {
+    let taint = Taint { key: "node.kubernetes.io/unreachable".into(), effect: "NoExecute".into(), ..Taint::default() };
+    let first = pod.spec.tolerations.iter().find(|toleration| toleration.tolerates(&taint));
+    first.is_some_and(|toleration| toleration.toleration_seconds.is_none())
+}
+
+/// Whether the node's name comes from the pod's template. A scheduler's binding leaves no managed field.
+fn names_its_node(pod: &ObjectView<Pod>) -> bool {
+    std::str::from_utf8(&pod.object().bytes()).is_ok_and(|json| json.contains(r#""f:nodeName":{}"#))
+}
+
+fn of_inline_volume(pod: &Tree, volume: &Tree) -> Mobility {
+    let containers = pod.items("spec.containers").iter().chain(pod.items("spec.initContainers"));
+    let mut mounts = containers.flat_map(|container| container.items("volumeMounts"));
+    let is_written =
+        mounts.any(|mount| mount.text("name") == volume.text("name") && mount.flag("readOnly") != Some(true));
+
+    if volume.has("hostPath") && is_written {
+        Mobility::Stays
+    } else if volume.has("iscsi") {
+        Mobility::Exclusive
+    } else {
+        Mobility::Replaceable
+    }
+}
+
+fn of_claim(claim: &Tree, volume: &Tree) -> Mobility {
+    let is_shared = |mode: &Tree| matches!(mode.as_str(), Some("ReadWriteMany" | "ReadOnlyMany"));
+    if volume.has("spec.local") || volume.has("spec.hostPath") || is_on_one_node(volume) {
+        Mobility::Stays
+    } else if claim.items("spec.accessModes").iter().all(is_shared) {
+        Mobility::Replaceable
+    } else {
+        Mobility::Exclusive
+    }
+}
+
+/// Drivers of local disks, such as TopoLVM and OpenEBS, each have their own label for a node.
+fn is_on_one_node(volume: &Tree) -> bool {
+    let [term] = volume.items("spec.nodeAffinity.required.nodeSelectorTerms") else { return false };
+    term.items("matchExpressions").iter().chain(term.items("matchFields")).any(|requirement| {
+        let label = requirement.text("key").rsplit('/').next().unwrap_or_default();
+        matches!(label, "hostname" | "metadata.name" | "node" | "nodeid" | "nodename")
+            && requirement.text("operator") == "In"
+            && requirement.items("values").len() == 1
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::Mobility::{Exclusive, Replaceable, Stays};
+    use super::*;
+    use skiff_object::kind::{NODE, POD};
+    use skiff_object::{Object, Revision};
+
+    fn object(key: Key, value: &Value) -> ObjectRef {
+        Object::new(key, Revision(1), value.to_string().into())
+    }
+
+    fn check(owner: &str, mut spec: Value, others: &[ObjectRef]) -> Option<Mobility> {
+        spec["nodeName"] = "a".into();
+        let owners = json!([{"apiVersion": "v1", "kind": owner, "name": "o", "uid": "o", "controller": true}]);
+        let pod = object(POD.key("shop", "p"), &json!({"metadata": {"ownerReferences": owners}, "spec": spec}));
+        let pod = ObjectView::new(&pod).unwrap();
+        let nodes = ["a", "b"].map(|name| object(NODE.key("", name), &json!({"metadata": {"labels": {"name": name}}})));
+
+        let storage = of_storage(&pod, &|key| others.iter().find(|object| object.key() == key).cloned())?;
+        Some(of_pod(&pod, storage, &nodes.map(|node| ObjectView::new(&node).unwrap())))
+    }
+
+    #[test]
+    fn a_pod_that_cannot_start_elsewhere_stays() {
+        let with_host_path = |read_only: bool| {
+            let containers = json!([{"volumeMounts": [{"name": "v", "readOnly": read_only}]}]);
+            json!({"containers": containers, "volumes": [{"name": "v", "hostPath": {"path": "/v"}}]})
+        };
+        for (owner, spec, expected) in [
+            ("StatefulSet", json!({}), Exclusive),
+            ("ReplicaSet", json!({}), Replaceable),
+            ("DaemonSet", json!({}), Stays),
+            ("Job", json!({}), Stays),
+            ("StatefulSet", json!({"nodeSelector": {"name": "a"}}), Stays),
+            ("StatefulSet", json!({"tolerations": [{"operator": "Exists"}]}), Stays),
+            ("StatefulSet", with_host_path(false), Stays),
+            ("StatefulSet", with_host_path(true), Exclusive),
+        ] {
+            assert_eq!(check(owner, spec.clone(), &[]), Some(expected), "{owner} {spec}");
+        }
+    }
+
+    #[test]
+    fn a_claim_makes_a_deployment_exclusive_or_ties_it_to_its_node() {
+        let spec = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]});
+        let driver_with = |key: &str| {
+            let terms = json!([{"matchExpressions": [{"key": key, "operator": "In", "values": ["a"]}]}]);
+            json!({"csi": {}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}})
+        };
+        for (mode, volume, expected) in [
+            ("ReadWriteMany", json!({"nfs": {}}), Replaceable),
+            ("ReadWriteOnce", json!({"nfs": {}}), Exclusive),
+            ("ReadWriteMany", json!({"hostPath": {}}), Stays),
+            ("ReadWriteOnce", driver_with("topology.kubernetes.io/zone"), Exclusive),
+            ("ReadWriteOnce", driver_with("topology.topolvm.io/node"), Stays),
+        ] {
+            let claim = json!({"spec": {"accessModes": [mode], "volumeName": "v"}});
+            let objects = [
+                object(PERSISTENT_VOLUME_CLAIM.key("shop", "c"), &claim),
+                object(PERSISTENT_VOLUME.key("", "v"), &json!({"spec": volume})),
+            ];
+            assert_eq!(check("ReplicaSet", spec.clone(), &objects), Some(expected), "{mode} {volume}");
+        }
+        assert_eq!(check("ReplicaSet", spec, &[]), None);
+    }
+}

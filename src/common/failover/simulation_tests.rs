@@ -1,0 +1,380 @@
+//! One node and changing leaders under seeded faults. The decisions are those of [`crate::lease`] and [`crate::fence`].
+//!
+//! The judge knows which pods write on the machine. The leader must never have deleted one of those.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use crate::fence::{Fence, Renewal};
+use crate::lease::{DURATION, Holder, HolderStep, Leader, Lease, Pods, RENEW_INTERVAL, State, WATCHDOG_TIMEOUT};
+
+const TICK: Duration = Duration::from_millis(250);
+const TICKS: u32 = 2_400;
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A rule that a run leaves out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Weakness {
+    LeaseCountsFromTheAnswer,
+    RevokedLeaseIsRenewed,
+    LeaderIgnoresTheWatchdog,
+    LeaderConfusesRevocations,
+    WritesIgnoreTheRevision,
+    NoWatchdog,
+    PodsStartUnasked,
+    LateWritesAreForgotten,
+    NodeReturnsUnclean,
+}
+
+#[derive(Clone, Default)]
+struct Record {
+    revision: u64,
+    lease: Option<Lease>,
+}
+
+/// A call is known by the time at which the node has sent it.
+enum Message {
+    Read { call: Duration },
+    Write { call: Option<Duration>, record: Record },
+    Delete(String),
+    ReadAnswer { call: Duration, record: Record },
+    Written { call: Duration },
+}
+
+/// What a crash of skiff loses.
+#[derive(Default)]
+struct Process {
+    gate: Fence,
+    is_sure: bool,
+    call: Option<Duration>,
+    next_read: Duration,
+}
+
+/// What a reset loses.
+#[derive(Default)]
+struct Machine {
+    process: Process,
+    guard: Option<Fence>,
+    /// The guard has decided to feed the watchdog, and has not done so yet.
+    is_feeding: bool,
+    reset_at: Option<Duration>,
+    writers: BTreeSet<String>,
+}
+
+/// Each fault lasts until this time.
+#[derive(Default)]
+struct Faults {
+    requests_lost: Duration,
+    answers_lost: Duration,
+    slow_link: Duration,
+    process_stalled: Duration,
+    guard_stalled: Duration,
+    pods_unkillable: Duration,
+    giving_back: Duration,
+    turned_off: Duration,
+    leader_cache_stale: Duration,
+}
+
+struct World {
+    random: SmallRng,
+    weakness: Option<Weakness>,
+    now: Duration,
+    node_clock_rate: f64,
+    faults: Faults,
+    in_flight: Vec<(Duration, Message)>,
+    record: Record,
+    pods: Pods,
+    deletions: u32,
+    machine: Machine,
+    /// The leader's cache, and since when it has seen that lease.
+    seen: Record,
+    seen_since: Duration,
+    interruptions: u32,
+}
+
+impl World {
+    fn new(seed: u64, weakness: Option<Weakness>) -> Self {
+        let mut random = SmallRng::seed_from_u64(seed);
+        Self {
+            node_clock_rate: random.random_range(0.95..1.05),
+            random,
+            weakness,
+            now: Duration::ZERO,
+            faults: Faults::default(),
+            in_flight: Vec::new(),
+            record: Record::default(),
+            pods: Pods::from([("0".into(), String::new())]),
+            deletions: 0,
+            machine: Machine::default(),
+            seen: Record::default(),
+            seen_since: Duration::ZERO,
+            interruptions: 0,
+        }
+    }
+
+    fn has(&self, weakness: Weakness) -> bool {
+        self.weakness == Some(weakness)
+    }
+
+    fn node_time(&self) -> Duration {
+        self.now.mul_f64(self.node_clock_rate)
+    }
+
+    fn inject_fault(&mut self) {
+        let until = self.now + Duration::from_secs(self.random.random_range(1..70));
+        match self.random.random_range(0..900) {
+            0 => self.faults.requests_lost = until,
+            1 => self.faults.answers_lost = until,
+            2..=4 => self.faults.slow_link = until,
+            5 | 6 => self.faults.process_stalled = until,
+            7 => self.faults.guard_stalled = until,
+            8..=10 => self.faults.pods_unkillable = until,
+            11..=14 => self.faults.giving_back = until,
+            15 => self.faults.turned_off = self.now + RENEW_INTERVAL,
+            16 => self.faults.leader_cache_stale = until,
+            17 => self.machine = Machine::default(),
+            18 | 19 => self.machine.process = Process::default(),
+            20 => (self.machine.guard, self.machine.is_feeding) = (None, false),
+            // Another leader knows nothing of the time that has passed.
+            21 => self.seen_since = self.now,
+            22..=30 => self.faults.guard_stalled = self.now + WATCHDOG_TIMEOUT - 4 * TICK,
+            _ => (),
+        }
+    }
+
+    fn tick(&mut self) {
+        self.now += TICK;
+        if self.machine.reset_at.is_some_and(|at| self.node_time() >= at) && !self.has(Weakness::NoWatchdog) {
+            self.machine = Machine::default();
+            self.interruptions += 1;
+        }
+
+        for (at, message) in std::mem::take(&mut self.in_flight) {
+            let is_for_node = matches!(message, Message::ReadAnswer { .. } | Message::Written { .. });
+            if at > self.now || (is_for_node && self.now < self.faults.process_stalled) {
+                self.in_flight.push((at, message));
+            } else {
+                self.deliver(message);
+            }
+        }
+
+        if self.now >= self.faults.guard_stalled {
+            self.run_guard();
+        }
+        if self.now >= self.faults.process_stalled {
+            self.run_kubelet();
+        }
+        self.run_leader();
+    }
+
+    fn send(&mut self, message: Message, lost_until: Duration) {
+        let is_slow = self.now < self.faults.slow_link && self.random.random_bool(0.7);
+        let delay = Duration::from_secs(if is_slow { self.random.random_range(1..40) } else { 0 });
+        if self.now >= lost_until {
+            self.in_flight.push((self.now + delay, message));
+        }
+    }
+
+    fn deliver(&mut self, message: Message) {
+        match message {
+            Message::Read { call } => {
+                self.send(Message::ReadAnswer { call, record: self.record.clone() }, self.faults.answers_lost);
+            }
+            Message::Write { call, record } => {
+                if record.revision == self.record.revision || self.has(Weakness::WritesIgnoreTheRevision) {
+                    self.record = Record { revision: self.record.revision + 1, lease: record.lease };
+                    call.inspect(|&call| self.send(Message::Written { call }, self.faults.answers_lost));
+                }
+            }
+            Message::Delete(uid) => {
+                if self.pods.remove(&uid).is_some() {
+                    self.deletions += 1;
+                    self.pods.insert(self.deletions.to_string(), String::new());
+                }
+            }
+            Message::ReadAnswer { call, record } if self.machine.process.call == Some(call) => self.hold(call, record),
+            Message::Written { call } if self.machine.process.call == Some(call) => {
+                self.machine.process.is_sure = true;
+                self.machine.process.next_read = Duration::ZERO;
+            }
+            Message::ReadAnswer { .. } | Message::Written { .. } => (),
+        }
+    }
+
+    fn run_kubelet(&mut self) {
+        let now = self.node_time();
+        for uid in self.pods.keys() {
+            if self.machine.process.gate.allows(uid, now).unwrap_or(self.has(Weakness::PodsStartUnasked)) {
+                self.machine.writers.insert(uid.clone());
+            }
+        }
+        if now >= self.machine.process.next_read {
+            let call = self.begin_call();
+            self.send(Message::Read { call }, self.faults.requests_lost);
+        }
+    }
+
+    fn begin_call(&mut self) -> Duration {
+        let now = self.node_time();
+        self.machine.process.call = Some(now);
+        self.machine.process.next_read = now + CALL_TIMEOUT;
+        now
+    }
+
+    fn hold(&mut self, asked_at: Duration, record: Record) {
+        let start = if self.has(Weakness::LeaseCountsFromTheAnswer) { self.node_time() } else { asked_at };
+        let listed = record.lease.as_ref().map(|lease| lease.pods.clone()).unwrap_or_default();
+        let holder = Holder {
+            wanted: (self.now >= self.faults.giving_back).then(|| self.pods.clone()),
+            may_have_written: !self.machine.process.is_sure && !self.has(Weakness::LateWritesAreForgotten),
+            is_clean: listed.keys().all(|uid| !self.pods.contains_key(uid)) || self.has(Weakness::NodeReturnsUnclean),
+        };
+        self.machine.process.call = None;
+        self.machine.process.next_read = self.node_time() + RENEW_INTERVAL;
+        if self.has(Weakness::RevokedLeaseIsRenewed)
+            && record.lease.as_ref().is_some_and(|it| it.state == State::Revoked)
+        {
+            self.renew(listed, start, false);
+        }
+
+        let lease = match holder.step(record.lease.as_ref(), record.revision) {
+            HolderStep::Settle(pods) => {
+                self.renew(pods, start, true);
+                None
+            }
+            HolderStep::Extend { guarded, write } => self.renew(guarded, start, false).then_some(write),
+            HolderStep::Write(write) => Some(write),
+            HolderStep::Wait(pods) => {
+                self.machine.process.gate.renew(&Renewal::none(pods));
+                None
+            }
+        };
+        if lease.is_some() {
+            self.machine.process.is_sure = false;
+            let call = Some(self.begin_call());
+            self.send(Message::Write { call, record: Record { lease, ..record } }, self.faults.requests_lost);
+        }
+    }
+
+    /// Returns whether the guard has confirmed the renewal.
+    fn renew(&mut self, pods: Pods, start: Duration, is_settled: bool) -> bool {
+        let now = self.node_time();
+        let renewal = Renewal { pod_uids: pods.into_keys().collect(), until: start + DURATION, is_settled };
+        if self.now < self.faults.guard_stalled || renewal.is_late(now) {
+            return false;
+        }
+        if self.machine.guard.is_none() {
+            self.machine.reset_at = Some(now + WATCHDOG_TIMEOUT);
+        }
+        self.machine.guard.get_or_insert_default().renew(&renewal);
+        self.machine.process.gate.renew(&renewal);
+        true
+    }
+
+    fn run_guard(&mut self) {
+        let now = self.node_time();
+        let machine = &mut self.machine;
+        let Some(guard) = &machine.guard else { return };
+
+        if std::mem::take(&mut machine.is_feeding) {
+            machine.reset_at = Some(now + WATCHDOG_TIMEOUT);
+        } else if !guard.has_expired(now) && !guard.pod_uids().is_empty() {
+            machine.is_feeding = true;
+        } else if self.now >= self.faults.pods_unkillable || machine.writers.is_disjoint(guard.pod_uids()) {
+            self.interruptions += u32::from(!guard.pod_uids().is_empty());
+            machine.writers.retain(|uid| !guard.pod_uids().contains(uid));
+            machine.guard = None;
+            machine.reset_at = None;
+        }
+    }
+
+    fn run_leader(&mut self) {
+        if self.now >= self.faults.leader_cache_stale && self.seen.revision != self.record.revision {
+            if !self.has(Weakness::LeaderConfusesRevocations) {
+                self.seen_since = self.now;
+            }
+            self.seen = self.record.clone();
+        }
+        if !self.random.random_ratio(1, 3) {
+            return;
+        }
+
+        let haste = if self.has(Weakness::LeaderIgnoresTheWatchdog) { 2 * WATCHDOG_TIMEOUT } else { Duration::ZERO };
+        let leader = Leader {
+            is_enabled: self.now >= self.faults.turned_off,
+            is_abandoned: false,
+            // Suspicion may be as wrong as it likes.
+            is_suspect: self.now - self.seen_since > RENEW_INTERVAL && self.random.random_ratio(1, 4),
+            unchanged_for: self.now - self.seen_since + haste,
+        };
+        let lease = leader.step(self.seen.lease.as_ref(), self.seen.revision);
+        if lease != self.seen.lease {
+            let record = Record { lease, revision: self.seen.revision };
+            self.send(Message::Write { call: None, record }, Duration::ZERO);
+        } else if let Some(fenced) = lease.filter(|lease| lease.state == State::Fenced) {
+            fenced.pods.into_keys().for_each(|uid| self.send(Message::Delete(uid), Duration::ZERO));
+        }
+    }
+
+    /// Returns whether no deleted pod has ever written.
+    fn survives_faults(&mut self) -> bool {
+        (0..TICKS).all(|_| {
+            self.inject_fault();
+            self.tick();
+            self.machine.writers.iter().all(|uid| self.pods.contains_key(uid))
+        })
+    }
+}
+
+#[test]
+fn no_pod_runs_twice_and_the_node_recovers() {
+    let seeds = std::env::var("SKIFF_FAILOVER_SEEDS").map_or(500, |count| count.parse().unwrap());
+    let mut deletions = 0;
+    for seed in 0..seeds {
+        let mut world = World::new(seed, None);
+        assert!(world.survives_faults(), "seed {seed}: a deleted pod writes at {:?}", world.now);
+
+        (0..TICKS / 3).for_each(|_| world.tick());
+        assert!(world.machine.writers.iter().eq(world.pods.keys()), "seed {seed}: the pod does not run in the end");
+        deletions += u64::from(world.deletions);
+    }
+    assert!(deletions > seeds / 2, "the faults lead to only {deletions} fail-overs");
+}
+
+#[test]
+fn restarts_wrong_suspicion_and_short_outages_end_no_pod() {
+    for seed in 0..100 {
+        let mut world = World::new(seed, None);
+        for tick in 1..TICKS {
+            let until = world.now + Duration::from_secs(5);
+            match (tick % 120, world.random.random_range(0..3)) {
+                (0, 0) => world.faults.requests_lost = until,
+                (0, 1) => world.faults.answers_lost = until,
+                (0, _) => (world.machine.process, world.faults.process_stalled) = (Process::default(), until),
+                _ => (),
+            }
+            world.tick();
+        }
+        assert_eq!((world.interruptions, world.deletions), (0, 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn every_rule_is_needed() {
+    for weakness in [
+        Weakness::LeaseCountsFromTheAnswer,
+        Weakness::RevokedLeaseIsRenewed,
+        Weakness::LeaderIgnoresTheWatchdog,
+        Weakness::LeaderConfusesRevocations,
+        Weakness::WritesIgnoreTheRevision,
+        Weakness::NoWatchdog,
+        Weakness::PodsStartUnasked,
+        Weakness::LateWritesAreForgotten,
+        Weakness::NodeReturnsUnclean,
+    ] {
+        assert!((0..20_000).any(|seed| !World::new(seed, Some(weakness)).survives_faults()), "{weakness:?}");
+    }
+}
