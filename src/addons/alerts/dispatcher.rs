@@ -1,0 +1,149 @@
+//! Keeps one ledger, and delivers what is due. It goes on in memory if it cannot store the ledger, as on a full disk.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use crate::ledger::{Ledger, Now, Observation, Timers};
+use crate::{Format, Receiver};
+use skiff_base::backoff::Backoff;
+use skiff_base::fs;
+use skiff_base::service::Scope;
+use skiff_client::Client;
+use skiff_object::kind::CONFIG_MAP;
+use skiff_object::tree::json;
+use skiff_object::{Key, ObjectRef, Timestamp, TreePath};
+
+/// Alertmanager takes an alert for resolved if it has not heard of it for five minutes.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub enum Storage {
+    /// A server keeps the problems of its own machine in this file, which needs no quorum.
+    File(PathBuf),
+    /// The leader keeps the problems of the cluster in a ConfigMap, where the next leader finds them.
+    Shared(Client),
+}
+
+pub struct Dispatcher {
+    receiver: Receiver,
+    site: String,
+    storage: Storage,
+    ledger: Ledger,
+    stored: Ledger,
+    timers: Timers,
+    start: Instant,
+    failures: u32,
+    attempted_at: Option<Instant>,
+}
+
+/// The key of the ConfigMap of [`Storage::Shared`].
+pub fn shared_key() -> Key {
+    CONFIG_MAP.key("kube-system", "skiff-alerts")
+}
+
+/// Why the leader cannot deliver its messages, according to that ConfigMap.
+pub fn failure_in(shared: &ObjectRef) -> Option<String> {
+    serde_json::from_str::<Ledger>(shared.tree().text("data.ledger")).ok()?.failure
+}
+
+impl Dispatcher {
+    /// Returns `None` if the API has not answered. An empty ledger would later replace the messages that wait there.
+    pub async fn open(receiver: Receiver, site: String, storage: Storage) -> Option<Self> {
+        let text = match storage.load().await {
+            Err(_) if matches!(storage, Storage::Shared(_)) => return None,
+            text => text,
+        };
+        let parsed =
+            text.and_then(|text| Ok(text.as_deref().map(serde_json::from_str).transpose()?.unwrap_or_default()));
+        let ledger: Ledger = parsed.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read which alerts were sent; the open ones will be sent again");
+            Ledger::default()
+        });
+
+        Some(Self {
+            receiver,
+            site,
+            storage,
+            stored: ledger.clone(),
+            ledger,
+            timers: Timers::default(),
+            start: Instant::now(),
+            failures: 0,
+            attempted_at: None,
+        })
+    }
+
+    pub fn failure(&self) -> Option<&str> {
+        self.ledger.failure.as_deref()
+    }
+
+    pub async fn dispatch(&mut self, observation: Observation, wall: Timestamp) {
+        self.ledger.observe(&mut self.timers, observation, &self.site, Now { elapsed: self.start.elapsed(), wall });
+        self.deliver().await;
+
+        if self.ledger != self.stored {
+            match self.storage.save(&self.ledger).await {
+                Ok(()) => self.stored.clone_from(&self.ledger),
+                Err(error) => tracing::debug!(%error, "cannot store the alerts; retrying"),
+            }
+        }
+    }
+
+    async fn deliver(&mut self) {
+        let pause = self.attempted_at.map_or(Duration::MAX, |at| at.elapsed());
+        let notices = self.ledger.due(self.receiver.format == Format::Alertmanager && pause >= REPEAT_INTERVAL);
+        if notices.is_empty() || (self.failures > 0 && pause < RETRY.delay(self.failures)) {
+            return;
+        }
+
+        self.attempted_at = Some(Instant::now());
+        match self.receiver.send(&notices).await {
+            Ok(()) => {
+                self.failures = 0;
+                self.ledger.note_delivery();
+            }
+            Err(error) => {
+                if self.failures == 0 {
+                    tracing::warn!(%error, "cannot deliver alerts; they wait for the receiver");
+                }
+                self.failures = self.failures.saturating_add(1);
+                self.ledger.failure = Some(error.to_string());
+            }
+        }
+    }
+}
+
+impl Storage {
+    async fn load(&self) -> io::Result<Option<String>> {
+        Ok(match self {
+            Self::File(path) => fs::read_if_exists(path).map_err(io::Error::other)?,
+            Self::Shared(client) => {
+                let key = shared_key();
+                let found = timeout(STORAGE_TIMEOUT, client.find(&CONFIG_MAP, key.namespace(), key.name())).await?;
+                found.map_err(io::Error::other)?.map(|object| object.tree().text("data.ledger").to_owned())
+            }
+        })
+    }
+
+    async fn save(&self, ledger: &Ledger) -> io::Result<()> {
+        let text = serde_json::to_string(ledger)?;
+        match self {
+            Self::File(path) => {
+                let path = path.clone();
+                let written = Scope::blocking(move || fs::write_atomic(&path, text.as_bytes(), 0o600));
+                timeout(STORAGE_TIMEOUT, written).await?.map_err(io::Error::other)
+            }
+            Self::Shared(client) => {
+                let key = shared_key();
+                let object =
+                    json!({"metadata": {"namespace": key.namespace(), "name": key.name()}, "data": {"ledger": text}});
+                let applied = timeout(STORAGE_TIMEOUT, client.apply(&CONFIG_MAP, object, "skiff-alerts", true)).await?;
+                applied.map(drop).map_err(io::Error::other)
+            }
+        }
+    }
+}

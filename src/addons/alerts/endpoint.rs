@@ -1,0 +1,113 @@
+//! The URL of a receiver. Only its host appears in errors, since the rest may be a secret.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http::uri::{Authority, PathAndQuery};
+use http::{Request, Uri, header, request};
+use http_body_util::Full;
+
+use crate::format::Message;
+use skiff_base::escape;
+use skiff_base::service::Scope;
+use skiff_security::tls;
+use skiff_transport::{Connector, http1};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const EXPECTED: &str = "expected http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH";
+
+#[derive(Clone)]
+pub struct Endpoint {
+    has_tls: bool,
+    /// It has no user.
+    authority: Authority,
+    target: PathAndQuery,
+    authorization: Option<String>,
+}
+
+impl Endpoint {
+    pub fn parse(url: &str) -> Result<Self, &'static str> {
+        let url: Uri = url.parse().map_err(|_| EXPECTED)?;
+        let has_tls = match url.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
+            _ => return Err(EXPECTED),
+        };
+
+        let whole = url.authority().ok_or(EXPECTED)?.as_str();
+        let (user, host) = whole.rsplit_once('@').map_or((None, whole), |(user, host)| (Some(user), host));
+        let authority: Authority = host.parse().map_err(|_| EXPECTED)?;
+        if authority.host().is_empty() || (authority.port().is_none() && authority.host() != host) {
+            return Err(EXPECTED);
+        }
+
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let target = format!("{}{query}", url.path()).parse().map_err(|_| EXPECTED)?;
+        let authorization = user.map(|user| format!("Basic {}", BASE64_STANDARD.encode(&*escape::decode(user))));
+        Ok(Self { has_tls, authority, target, authorization })
+    }
+
+    pub async fn get(&self) -> io::Result<()> {
+        self.send(Request::get(self.target.clone()), Bytes::new()).await
+    }
+
+    pub(crate) async fn post(&self, message: Message) -> io::Result<()> {
+        let request = Request::post(self.target.clone());
+        let request = message.headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        self.send(request, message.body.into()).await
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        self.authority.host()
+    }
+
+    pub(crate) fn path(&self) -> &str {
+        self.target.path()
+    }
+
+    async fn send(&self, request: request::Builder, body: Bytes) -> io::Result<()> {
+        let sent = tokio::time::timeout(TIMEOUT, Box::pin(self.exchange(request, body))).await;
+        let sent = sent.unwrap_or_else(|_| Err(io::Error::other(format!("no answer within {TIMEOUT:?}"))));
+        sent.map_err(|error| io::Error::other(format!("{}: {error}", self.authority)))
+    }
+
+    async fn exchange(&self, mut request: request::Builder, body: Bytes) -> io::Result<()> {
+        request = request.header(header::HOST, self.authority.as_str()).header(header::USER_AGENT, "skiff");
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
+        let request = request.body(Full::new(body)).map_err(io::Error::other)?;
+
+        // The roots are read each time. Requests are rare, and the roots would take memory in between.
+        let tls = self.has_tls.then(|| tls::client_config(&tls::system_roots()?, None));
+        let tls = tls.transpose().map_err(io::Error::other)?.map(|mut config| {
+            config.alpn_protocols.clear();
+            Arc::new(config)
+        });
+        let connection = Connector::external(&self.authority, tls).connect().await?;
+        let mut sender = http1::client(&Scope::root("alerts"), connection).await.map_err(io::Error::other)?;
+
+        // The body of an error may repeat the URL.
+        let status = sender.send_request(request).await.map_err(io::Error::other)?.status();
+        if status.is_success() { Ok(()) } else { Err(io::Error::other(format!("it answers {status}"))) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_becomes_a_header_and_other_urls_are_refused() {
+        let endpoint = Endpoint::parse("HTTPS://me:p%40ss@[::1]:8443?key=1").unwrap();
+        assert_eq!((endpoint.authority.as_str(), endpoint.target.as_str()), ("[::1]:8443", "/?key=1"));
+        assert_eq!(endpoint.authorization.as_deref(), Some("Basic bWU6cEBzcw=="));
+
+        for url in ["ntfy.sh/topic", "ftp://host/", "http://host:99999/", "http://user@/", "http://a b/"] {
+            assert!(Endpoint::parse(url).is_err(), "{url}");
+        }
+    }
+}
