@@ -46,14 +46,16 @@ pub fn problem<'a>(reader: &Reader<'a>, front: &Front<'_>, pods: &[&'a ObjectRef
         return None;
     }
 
-    // A pod that lacks a named port is no endpoint.
-    let endpoints: Vec<&Sample<'_>> = samples.iter().filter(|it| !targets(front.ports, &it.tree).is_empty()).collect();
-    let Some(first) = endpoints.first() else {
-        let name = front.ports.first()?.at("targetPort")?.as_str()?;
-        let message = format!("it sends to a port with the name {name}, which its pods do not declare");
+    let is_lacking = |port: &&Tree| samples.iter().all(|it| number(port, &it.tree).is_none());
+    if let Some(name) = front.ports.iter().filter_map(|port| port.at("targetPort")).find(is_lacking) {
+        let message = format!("it sends to a port with the name {}, which its pods do not declare", name.as_str()?);
         let remedy = "Correct `targetPort`, or give that name to a port of the container.";
         return Some(Problem::new(WRONG_TARGET_PORT, front.service, &message, remedy));
-    };
+    }
+
+    // A pod that lacks a named port is no endpoint.
+    let endpoints: Vec<&Sample<'_>> = samples.iter().filter(|it| !targets(front.ports, &it.tree).is_empty()).collect();
+    let first = endpoints.first()?;
 
     let mut faults: Vec<Problem> = endpoints.iter().filter_map(|it| it.fault(reader, front)).collect();
     let Some(mut fault) = faults.pop() else {

@@ -8,7 +8,9 @@ use crate::problem::Problem;
 use crate::reader::{FAILURE_GRACE_SECS, Lookup, Reader, SILENT_GRACE_SECS, SLOW_GRACE_SECS, condition, kubectl};
 use crate::selectors::{labels_at, ready_pod};
 use crate::{aliases, traffic, workloads};
-use skiff_object::kind::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, INGRESS_CLASS, SECRET, SERVICE, STATEFUL_SET};
+use skiff_object::kind::{
+    CRON_JOB, DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, INGRESS_CLASS, SECRET, SERVICE, STATEFUL_SET,
+};
 use skiff_object::view::{LabelSelector, servicelb};
 use skiff_object::{ObjectRef, Tree, TreePath};
 
@@ -285,6 +287,17 @@ fn of_empty_selection(reader: &Reader<'_>, service: &ObjectRef, selector: &Label
             let cause = Problem::new(SCALED_TO_ZERO, workload, "it is scaled to zero", &remedy);
             return Some(cause.behind(service, "it has no pods"));
         }
+    }
+
+    // A CronJob has pods only while it runs.
+    let labels_of = |job| labels_at(&reader.tree(job), "spec.jobTemplate.spec.template.metadata.labels");
+    if reader
+        .list(&CRON_JOB, service.key().namespace())
+        .into_iter()
+        .flatten()
+        .any(|job| selector.matches(&labels_of(job)))
+    {
+        return None;
     }
 
     let message = format!("no pod has the labels {}", selector.to_query());
