@@ -46,6 +46,7 @@ fn main() -> ExitCode {
         Some(name) if name == skiff_kubelet::cgroups::guardian::PROGRAM => {
             return skiff_kubelet::cgroups::guardian::main();
         }
+        Some(name) if name == skiff_kubelet::failover::guard::PROGRAM => return skiff_kubelet::failover::guard::main(),
         Some(name) if name == skiff_restic::jail::PROGRAM => return skiff_restic::jail::main(),
         _ => (),
     }

@@ -135,7 +135,7 @@ checks() {
   local targets=("$@") chosen
   [ "${targets[0]:-}" != -j ] || targets=("${targets[@]:2}")
   [ "${targets[0]:-}" != --share ] || targets=("${targets[@]:3}")
-  chosen=${targets[*]:-pressure dashboard acme copies}
+  chosen=${targets[*]:-pressure dashboard acme copies health}
 
   must install_current_kubectl
   must install_moto
@@ -143,6 +143,7 @@ checks() {
   if [[ $chosen = *node* || $chosen = *pressure* ]]; then must has_rust; build_shim; fi
   if [[ $chosen = *dashboard* ]]; then must install_packages chromium; fi
   if [[ $chosen = *acme* ]]; then must install_packages "${acme_packages[@]}"; fi
+  if [[ $chosen = *health* ]]; then must install_packages prometheus-alertmanager; fi
   if [[ $chosen = *copies* ]]; then
     must install_packages "${copies_packages[@]}"
     must install_helm

@@ -60,6 +60,7 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     }
     notify::stopping();
     signals.stop_pods_with_the_machine(&node).await?;
+    skiff_kubelet::failover::give_back().await;
     tokio::select! {
         _ = root.stop(STOP_LIMIT) => Ok(()),
         () = signals.next() => anyhow::bail!("second signal received: stopped without waiting for running requests"),
@@ -164,6 +165,7 @@ async fn start(
         Box::pin(follow_servers(config, pool, cache))
     });
     let setup = node::Setup {
+        process: skiff_status::Process::of_agent(config),
         data_dir: config.data_dir.clone(),
         node: joined.images.apply(config.node.clone()),
         network: joined.network,

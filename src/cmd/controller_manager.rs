@@ -21,18 +21,21 @@ use skiff_base::clock::ClockRef;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
+use skiff_cluster::cluster::{PeerClient, failover_obstacle};
 use skiff_config::components::{COREDNS, LOCAL_STORAGE};
 use skiff_controllers::CONTROLLERS;
-use skiff_controllers::runtime::{self, Settings, SignerRef};
+use skiff_controllers::node::failover::Setting;
+use skiff_controllers::runtime::{self, Options, Settings, SignerRef};
 use skiff_controllers::{autoscaler, local_path};
 use skiff_object::User;
 use skiff_object::kind::SERVICE;
 use skiff_object::view::Reference;
 use skiff_scheduler as scheduler;
-use skiff_store::Role;
+use skiff_store::{Role, Store};
 use skiff_volume_backup::{self as volume_backup, Backups};
 
 const STOP_LIMIT: Duration = Duration::from_secs(10);
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Dependencies of the controllers and the scheduler.
 pub struct ControllerManager {
@@ -51,6 +54,9 @@ pub struct ControllerManager {
     pub volume_backups: Option<(Arc<Repositories>, VolumeBackupConfig)>,
     pub restic_cache_dir: PathBuf,
     pub has_dns: bool,
+    pub node_grace: Duration,
+    /// With `--failover`, which depends on the members.
+    pub failover: Option<PeerClient>,
 }
 
 impl ControllerManager {
@@ -82,6 +88,8 @@ impl ControllerManager {
             volume_backups: server.repositories.clone().zip(config.volume_backups.clone()),
             restic_cache_dir: config.data_dir.join("restic-cache"),
             has_dns: config.components.has(&COREDNS),
+            node_grace: config.settings().failures.node_monitor_grace_period.0,
+            failover: config.settings().failures.failover.then(|| server.peer_client.clone()),
         }
     }
 
@@ -121,7 +129,9 @@ impl ControllerManager {
             let client = self.client(user, "kube-controller-manager", term);
             let recorder =
                 EventRecorder::start(scope, client.clone(), self.clock.clone(), "kube-controller-manager", "");
-            runtime::start(scope, &self.cache, &client, &recorder, self.settings.clone(), CONTROLLERS);
+            let failover = self.failover.clone().map(|peers| follow_failover(scope, self.api.store.clone(), peers));
+            let options = Options { node_grace: Some(self.node_grace), failover, ..Options::default() };
+            runtime::start_with(scope, &self.cache, &client, &recorder, self.settings.clone(), &options, CONTROLLERS);
             autoscaler::start(scope, &self.cache, &client, &recorder);
             self.report_allocation_faults(&recorder);
             if self.has_dns {
@@ -166,6 +176,30 @@ impl ControllerManager {
     fn client(&self, user: Arc<User>, agent: &str, term: u64) -> Client {
         Client::new(Arc::new(LocalBackend { api: self.api.clone(), term }), user, agent)
     }
+}
+
+/// Fail-over is on only while the members allow it. The first server of a cluster has to start with the flag all the same.
+fn follow_failover(scope: &Scope, store: Store, peers: PeerClient) -> watch::Receiver<Setting> {
+    let (sender, setting) = watch::channel(Setting::Off);
+    let update = move || {
+        let obstacle = failover_obstacle(&store, peers.directory());
+        let now = if obstacle.is_some() { Setting::Refused } else { Setting::On };
+        match obstacle {
+            _ if sender.send_replace(now) == now => (),
+            Some(why) => tracing::error!("--failover is refused: {why}"),
+            None => tracing::info!("fail-over is on"),
+        }
+    };
+    update();
+    scope.supervise_with("fail-over setting", update, |update| {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(MEMBERS_INTERVAL).await;
+                update();
+            }
+        })
+    });
+    setting
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod dns;
 mod endpoint_reconciler;
 mod full_disk;
 mod local_storage;
+mod machine_monitor;
 mod manifests;
 mod metrics;
 mod no_proxy;
@@ -40,12 +41,16 @@ pub use crate::released::commands::config;
 use skiff_base::service::{self, compute};
 use skiff_commands::{certificate, check, help, member, migrate, secrets_encrypt, token, ui, wait};
 use skiff_config::Task;
+use skiff_config::commands::{AlertCommand, FurtherCommand, NodeCommand};
 use skiff_status::Process;
 
 /// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
     let args: Vec<OsString> = args.into_iter().collect();
     skiff_config::service::find_with(skiff_host::ServerService::command);
+    if let Some(command) = skiff_config::parse_further(&args)? {
+        return small_runtime()?.block_on(run_further(command)).map(|()| ExitCode::SUCCESS);
+    }
     let mut task = skiff_config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
 
     match &task {
@@ -87,6 +92,13 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
         Task::Wait { kubeconfig, limit } => runtime()?.block_on(wait::run(&kubeconfig, limit)),
     };
     done.map(|()| ExitCode::SUCCESS)
+}
+
+async fn run_further(command: FurtherCommand) -> Result<()> {
+    match command {
+        FurtherCommand::Node(NodeCommand::Remove(flags)) => skiff_volume_commands::lost_node::remove(flags).await,
+        FurtherCommand::Alert(AlertCommand::Test(flag)) => skiff_status::test_alerts(&flag.kubeconfig).await,
+    }
 }
 
 fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {

@@ -44,6 +44,7 @@ const STRAY_SWEEP: Backoff = Backoff::new(Duration::from_millis(500), Duration::
 
 /// Dependencies and configuration of a node.
 pub struct Setup {
+    pub process: skiff_status::Process,
     pub data_dir: PathBuf,
     pub node: NodeConfig,
     pub network: NetworkConfig,
@@ -121,6 +122,8 @@ impl Setup {
         if self.components.has(&UPGRADE_CONTROLLER) {
             self.upgrader(client.clone()).start(scope);
         }
+        self.failover(client.clone(), problems.clone()).start(scope);
+        self.health(client.clone(), problems.clone()).start(scope);
         let proxy_events = Some(recorder.reporting_as("kube-proxy"));
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
@@ -197,6 +200,22 @@ impl Setup {
             recorder,
             clock,
         }
+    }
+
+    fn failover(&self, client: Client, problems: Problems) -> skiff_kubelet::failover::Setup {
+        skiff_kubelet::failover::Setup {
+            node: self.node.name.clone(),
+            data_dir: self.data_dir.clone(),
+            kubelet_dir: self.node.kubelet_root_dir.clone(),
+            device: self.node.settings().failures.watchdog_device.clone(),
+            cache: self.cache.clone(),
+            client,
+            problems,
+        }
+    }
+
+    fn health(&self, client: Client, problems: Problems) -> skiff_status::NodeHealth {
+        skiff_status::NodeHealth { process: self.process.clone(), cache: self.cache.clone(), client, problems }
     }
 
     fn upgrader(&self, client: Client) -> skiff_upgrade::NodeUpgrader {
@@ -389,7 +408,8 @@ impl NetworkPlan {
                 problems: self.problems.clone(),
             };
             firewall.start(&of_cidrs, self.nftables.clone());
-            overlay::start(&of_cidrs, api.clone(), self.overlay.clone(), pods.clone(), ips.clone());
+            let problems = Some(self.problems.clone());
+            overlay::start_reporting(&of_cidrs, api.clone(), self.overlay.clone(), pods.clone(), ips.clone(), problems);
             tokio::select! {
                 () = self.until_lost(&api.cache, pods.cidrs()) => (),
                 () = Self::sweep_strays(&pods, kubelet) => (),

@@ -85,8 +85,8 @@ impl PackagedControllers {
             skiff_acme::start(scope, cache, client, recorder, settings.clone());
         }
         if self.components.has(&UPGRADE_CONTROLLER) {
-            let options =
-                Options { servers: Some(server_liveness::follow(scope, cache.clone(), self.peer_client.clone())) };
+            let servers = Some(server_liveness::follow(scope, cache.clone(), self.peer_client.clone()));
+            let options = Options { servers, ..Options::default() };
             upgrade::start_with(scope, cache, client, recorder, self.upgrade_command.clone(), &options);
         }
         if self.components.has(&HELM_CONTROLLER) {

@@ -101,7 +101,15 @@ pub fn of_networks(reader: &Reader<'_>) -> impl Iterator<Item = Problem> {
 
 /// Whether its deletion takes too long. A pod's timestamp is the end of its grace period.
 pub fn is_overdue(reader: &Reader<'_>, object: &ObjectRef) -> bool {
-    object.meta().deletion_timestamp().is_some_and(|since| reader.now.secs_since(since) >= SLOW_GRACE_SECS)
+    // Without a kubelet the deletion cannot end, and a StatefulSet is down meanwhile.
+    let is_stranded = || {
+        let is_awaited = object.meta().controller().is_some_and(|owner| owner.kind == "StatefulSet");
+        is_awaited && pods::of_lost_node(reader, object, &reader.tree(object)).is_some()
+    };
+    object
+        .meta()
+        .deletion_timestamp()
+        .is_some_and(|since| reader.now.secs_since(since) >= SLOW_GRACE_SECS || is_stranded())
 }
 
 pub fn of_deletion(reader: &Reader<'_>, object: &ObjectRef) -> Option<Problem> {

@@ -175,10 +175,22 @@ pub fn explain(objects: &Objects, object: &ObjectRef, now: Timestamp) -> Diagnos
     } else {
         own_problem(&reader, object)
     };
+    let hint = if found.is_none() { hint(&reader, object) } else { None };
     if let Some(problem) = found {
         reader.report(problem);
     }
-    reader.conclude()
+    Diagnosis { hints: hint.into_iter().collect(), ..reader.conclude() }
+}
+
+/// One ready pod speaks for its workload.
+fn hint(reader: &Reader<'_>, object: &ObjectRef) -> Option<Problem> {
+    let pods = match object.key().resource() {
+        resource if POD.is(resource) => vec![object],
+        resource if workloads::is_workload(resource) => workloads::owned_pods(reader, object),
+        _ => return None,
+    };
+    let pod = pods.into_iter().find(|pod| reader.may_scan(pod) && pods::is_ready(pod))?;
+    containers::of_complaints(reader, pod, &reader.tree(pod))
 }
 
 /// One pod of each node on which new pods get no network. It reads only pods.

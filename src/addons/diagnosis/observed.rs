@@ -73,7 +73,7 @@ impl Questions {
     }
 
     /// Returns whether one more such log fits, and records it if none does.
-    pub(crate) fn find_room(&mut self, lines: Lines) -> bool {
+    fn find_room(&mut self, lines: Lines) -> bool {
         let is_alike = |other: Lines| (other == Lines::Recent) == (lines == Lines::Recent);
         let has_room = self.logs.iter().filter(|(_, asked)| is_alike(asked.lines)).count() < LOG_QUESTIONS_MAX;
         self.are_cut_short |= !has_room;

@@ -12,6 +12,8 @@ const MESSAGE_CHARS_MAX: usize = 600;
 #[serde(rename_all = "camelCase", default)]
 pub struct Diagnosis {
     pub problems: Vec<Problem>,
+    /// Guesses from the log of a ready pod, if one object was asked about. They are no problems.
+    pub hints: Vec<Problem>,
     /// How many more were found.
     pub more: usize,
     /// A pod is not ready, but still within its grace period.

@@ -5,7 +5,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 
-use crate::observed::{Lines, Log, Observed, Sockets};
+use crate::observed::{Log, Observed, Sockets};
 use crate::problem::{Diagnosis, Problem, shortened};
 use crate::{PROBLEMS_MAX, subjects};
 use skiff_object::kind::{EVENT, NAMESPACE, POD};
@@ -201,11 +201,6 @@ impl<'a> Reader<'a> {
     pub fn log(&self, pod: &ObjectRef, log: &Log) -> Option<&'a str> {
         self.found.borrow_mut().questions.ask_log(pod, log);
         self.objects.observed.logs.get(log).map(String::as_str)
-    }
-
-    /// Whether one more such log would be asked for.
-    pub fn may_ask_for(&self, lines: Lines) -> bool {
-        self.found.borrow_mut().questions.find_room(lines)
     }
 
     /// Accounts for matching the selector so many times, if the limit allows that.

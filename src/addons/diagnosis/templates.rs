@@ -1,11 +1,10 @@
 //! Mistakes in a pod template that no status tells of, and DaemonSets that have no pod to miss.
 
-use crate::observed::Lines;
 use crate::pods;
 use crate::problem::Problem;
 use crate::reader::{FAILURE_GRACE_SECS, Lookup, Reader};
 use crate::selectors::{labels_at, nearly_selected, ready_pod, selector_at};
-use crate::{addresses, containers, mounts, variables};
+use crate::{addresses, mounts, variables};
 use skiff_object::kind::{DAEMON_SET, NODE, POD, SERVICE, STATEFUL_SET};
 use skiff_object::view::LabelSelector;
 use skiff_object::{ObjectRef, Tree, TreePath};
@@ -45,12 +44,8 @@ pub fn problem(reader: &Reader<'_>, workload: &ObjectRef) -> Option<Problem> {
     let claim_templates = tree.items("spec.volumeClaimTemplates");
     let of_spec =
         || mistake(reader, &Template { subject: workload, spec: tree.at("spec.template.spec")?, claim_templates, pod });
-    let of_log = || {
-        let pod = pod.filter(|_| reader.may_ask_for(Lines::Recent))?;
-        Some(containers::of_complaints(reader, pod, &reader.tree(pod))?.behind(workload, "a pod has a problem"))
-    };
     let of_names = if STATEFUL_SET.is(resource) { of_pod_names(reader, workload, &tree) } else { None };
-    of_names.or_else(of_spec).or_else(of_log)
+    of_names.or_else(of_spec)
 }
 
 /// Examines the first ready pods that belong to no Deployment, StatefulSet or DaemonSet.
@@ -64,8 +59,7 @@ pub fn of_single_pod(reader: &Reader<'_>, pod: &ObjectRef) -> Option<Problem> {
     if reader.age_secs(pod) < FAILURE_GRACE_SECS {
         return None;
     }
-    let tree = reader.tree(pod);
-    of_pod(reader, pod, &tree).or_else(|| containers::of_complaints(reader, pod, &tree))
+    of_pod(reader, pod, &reader.tree(pod))
 }
 
 pub fn of_pod(reader: &Reader<'_>, pod: &ObjectRef, tree: &Tree) -> Option<Problem> {

@@ -1,4 +1,4 @@
-//! `skiff volume` and `skiff restore`.
+//! `skiff volume`, `skiff restore` and `skiff node remove`.
 //!
 //! `skiff volume` only reads and creates API objects, with the rights of its kubeconfig. The leader does the work, so an
 //! operation goes on without the command.
@@ -7,6 +7,7 @@ mod api;
 mod ephemeral;
 mod inventory;
 mod list;
+pub mod lost_node;
 mod operation;
 mod restic_env;
 pub mod site;

@@ -5,10 +5,7 @@ mod reference_tests;
 
 use std::ffi::OsString;
 
-use clap::{Arg, Command, CommandFactory, ValueEnum};
-
-use crate::flags::Cli;
-use crate::local;
+use clap::{Arg, Command, ValueEnum};
 
 pub(crate) const OVERVIEW: &str = "\
 Clients, each with its own --help: skiff kubectl, skiff logs, skiff crictl, skiff ctr
@@ -99,7 +96,7 @@ Examples:
 /// All commands with all their flags, for completions.
 pub fn commands() -> Command {
     let clients = CLIENTS.map(|(name, about)| Command::new(name).about(about));
-    local::with_config_flag(Cli::command()).subcommands(clients)
+    crate::commands::all().subcommands(clients)
 }
 
 /// Hides the less common flags if `args` ask for the short help.

@@ -6,14 +6,17 @@
 mod acme;
 pub mod addresses;
 mod admission;
+mod alerts;
 mod audit;
 mod authn;
 mod authz;
 pub mod certificate;
 pub mod check;
+pub mod commands;
 pub mod components;
 mod container_logs;
 mod containment;
+mod failures;
 pub mod file;
 pub mod flags;
 mod given;
@@ -50,7 +53,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 use ipnet::IpNet;
 
 use crate::components::Components;
@@ -273,9 +276,23 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Task> {
     parse_noting(args.into_iter().collect(), &mut origins).map_err(|error| file::locate(error, &origins))
 }
 
+/// Returns `None` if the subcommand is one for [`parse`].
+pub fn parse_further(args: &[OsString]) -> Result<Option<commands::FurtherCommand>> {
+    if !args
+        .get(1)
+        .and_then(|name| name.to_str())
+        .is_some_and(<commands::FurtherCommand as clap::Subcommand>::has_subcommand)
+    {
+        return Ok(None);
+    }
+    let cli = user::with_defaults(commands::all(), args);
+    let args = local::merge(&cli, args.to_vec())?;
+    Ok(Some(commands::FurtherCommand::from_arg_matches(&cli.try_get_matches_from(args)?)?))
+}
+
 /// Notes in `origins` which values come from files.
 fn parse_noting(args: Vec<OsString>, origins: &mut Vec<file::Origin>) -> Result<Task> {
-    let mut cli = help::shorten(user::with_defaults(local::with_config_flag(Cli::command()), &args), &args);
+    let mut cli = help::shorten(user::with_defaults(commands::all(), &args), &args);
     let merge::Merged { args, warnings, origins: found, .. } = merge::merge(&cli, args)?;
     *origins = found;
     let args = local::merge(&cli, args)?;
@@ -348,7 +365,12 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
                 .into(),
         );
     }
-    let admission = flags.admission.read(&mut warnings)?;
+    let settings = &flags.load_balancer;
+    let has_node = !flags.components.disable_agent && !flags.cluster.witness;
+    settings.failures.check(has_node.then_some(node.kubelet.heartbeat_interval), &given)?;
+    settings.alerts.read(&node.name)?;
+    let admission =
+        flags.admission.read(&mut warnings)?.with_toleration_seconds(settings.failures.toleration_seconds());
     let dns = match net.cluster_dns.as_slice() {
         [] => net.service_cidr.iter().map(|cidr| nth_address(cidr, 10)).collect(),
         given => given.to_vec(),
@@ -531,7 +553,9 @@ fn node(
 ) -> Result<NodeConfig> {
     flags.containment.address_hints = addresses::Hints::new(own_dir, server);
     let mut resources = resources::read(&flags.resources, given, warnings);
-    let kubelet = flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
+    let mut kubelet =
+        flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
+    kubelet.heartbeat_interval = flags.containment.failures.heartbeat_interval(kubelet.heartbeat_interval, given)?;
     Ok(NodeConfig {
         name: match flags.node_name {
             Some(name) => name.0,

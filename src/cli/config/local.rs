@@ -17,7 +17,7 @@ use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, restored};
 
 const CONFIG_VARIABLE: &str = "SKIFF_CONFIG_FILE";
 /// The subcommands that take settings from the files. `check` reads them as the server or agent does.
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 13] = [
     "status",
     "token",
     "ui",
@@ -29,6 +29,8 @@ const COMMANDS: [&str; 11] = [
     "snapshot",
     "volume",
     "restore",
+    "node",
+    "alert",
 ];
 /// Settings that mean the same to the commands that read snapshots or backups as to the server, besides `s3-*`.
 const FOR_SNAPSHOTS: [&str; 6] =
@@ -249,7 +251,7 @@ mod tests {
         let line = format!("skiff {command} --config {}", file.display());
         let args: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         crate::parse(args.clone()).unwrap();
-        let merged = merge(&with_config_flag(Cli::command()), args.clone()).unwrap();
+        let merged = merge(&crate::commands::all(), args.clone()).unwrap();
         let added: Vec<_> = merged[args.len()..].iter().map(|arg| arg.to_string_lossy()).collect();
         added.join(" ").replace(&*dir.path().to_string_lossy(), "")
     }
@@ -285,7 +287,7 @@ mod tests {
     fn the_kubeconfig_variable_applies_unless_a_server_is_named() {
         let is_used = |command: &str| {
             let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
-            let merged = merge_with(&with_config_flag(Cli::command()), args, Some("/a:/b".into()), &|| None).unwrap();
+            let merged = merge_with(&crate::commands::all(), args, Some("/a:/b".into()), &|| None).unwrap();
             merged.contains(&"--kubeconfig=/a:/b".into())
         };
         for command in
@@ -312,7 +314,7 @@ mod tests {
         };
         let merged = |command: &str| {
             let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
-            let merged = merge_with(&with_config_flag(Cli::command()), args, None, &installed).unwrap();
+            let merged = merge_with(&crate::commands::all(), args, None, &installed).unwrap();
             merged[1..].join(" ".as_ref()).into_string().unwrap()
         };
 

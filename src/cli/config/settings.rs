@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use clap::Args;
 
 use crate::addresses::Hints;
+use crate::alerts::AlertFlags;
 use crate::containment::ContainmentFlags;
+use crate::failures::{FailureFlags, NodeFailureFlags};
 use crate::{NodeConfig, ServerConfig};
 use skiff_controllers::load_balancer::pools::PoolRange;
 use skiff_transport::listener::Limits;
@@ -26,6 +28,10 @@ pub struct ControlPlaneSettings {
     /// Virtual IP of the API: an unused address of the servers' network, which one healthy server holds
     #[arg(long, value_name = "IP", env = "SKIFF_CONTROL_PLANE_VIP", value_delimiter = ',')]
     pub control_plane_vip: Vec<IpAddr>,
+    #[command(flatten)]
+    pub alerts: AlertFlags,
+    #[command(flatten)]
+    pub failures: FailureFlags,
 }
 
 /// Settings that both `skiff server` and `skiff agent` take.
@@ -33,6 +39,8 @@ pub struct ControlPlaneSettings {
 pub struct NodeSettings {
     #[command(flatten)]
     pub containment: ContainmentFlags,
+    #[command(flatten)]
+    pub failures: NodeFailureFlags,
     /// This field has no flag: it is derived from other settings.
     #[arg(skip)]
     pub(crate) address_hints: Hints,

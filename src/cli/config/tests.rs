@@ -21,7 +21,7 @@ fn server_with(args: &str, file: &Path) -> Result<ServerConfig> {
 
 #[test]
 fn the_clap_definition_is_valid() {
-    Cli::command().debug_assert();
+    crate::commands::all().debug_assert();
 }
 
 #[test]

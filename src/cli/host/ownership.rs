@@ -34,6 +34,7 @@ const LISTED_FILES_MAX: usize = 10_000;
 const TOP_FILES: [&str; 4] = [PROCESS_LOCK, "process.json", "reserve", "skiff.yaml"];
 const SERVER_NAMES: &[&str] = &[
     "agent-token",
+    "alerts.json",
     "applied-manifests.json",
     "db",
     "drill",

@@ -139,8 +139,7 @@ async fn of_process(process: &Process, now: Timestamp) -> Report {
     // Otherwise the node's condition has them.
     if running && report.nodes.is_none() {
         let found = Problems::read(&Paths::of(&process.data_dir).run);
-        let problem = |(reason, message): (&String, &String)| problems::of_host(&process.name, reason, message);
-        report.add(found.iter().map(|entry| problem(entry).about("node", &process.name)));
+        report.add(found.iter().map(|(reason, message)| problems::of_host(&process.name, reason, message)));
     }
     report
 }

@@ -4,13 +4,17 @@
 //! makes what it can of this machine's files ([`ask`]).
 
 mod acme;
+mod alerts;
 mod ask;
 mod backups;
 mod bucket;
 mod bundle;
 mod credentials;
 mod explain;
+mod failover;
 mod machine;
+mod monitor;
+mod node_health;
 mod observe;
 mod pods;
 mod problems;
@@ -31,6 +35,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use ask::Subject;
+pub use monitor::{monitor_witness, test_alerts};
+pub use node_health::NodeHealth;
 pub use process::Process;
 pub use serve::StatusServer;
 use skiff_admin::output::print;
@@ -38,6 +44,7 @@ use skiff_config::status::{Output, StatusFlags};
 
 const PATH: &str = "/v1-skiff/status";
 const DIAGNOSIS_PATH: &str = "/v1-skiff/diagnosis";
+const ALERT_TEST_PATH: &str = "/v1-skiff/alerts/test";
 
 /// The exit code is 1 if a problem is an error.
 pub async fn run(flags: StatusFlags) -> Result<ExitCode> {

@@ -14,8 +14,7 @@ use skiff_volumes::disk::Disk;
 /// Certificates, snapshots and disk, with their problems.
 pub fn report(process: &Process, running: bool, now: Timestamp) -> Report {
     let data_dir = process.data_dir.display().to_string();
-    let machine = Machine { name: process.name.clone(), role: process.role, data_dir: data_dir.clone(), running };
-    let mut report = Report::of(machine, now);
+    let mut report = Report::of(identity(process, running), now);
     // The file on disk may be newer than the process.
     report.version.clone_from(&process.version);
     report.snapshots = process.snapshot_dir.as_deref().map(snapshots);
@@ -43,6 +42,15 @@ pub fn report(process: &Process, running: bool, now: Timestamp) -> Report {
     });
     report.add(report.disk.as_ref().and_then(problems::of_disk));
     report
+}
+
+pub fn identity(process: &Process, running: bool) -> Machine {
+    Machine {
+        name: process.name.clone(),
+        role: process.role,
+        data_dir: process.data_dir.display().to_string(),
+        running,
+    }
 }
 
 fn certificate(row: list::Row) -> Certificate {

@@ -7,10 +7,14 @@ use std::net::IpAddr;
 
 use super::process::Process;
 use super::report::{
-    Certificate, Datastore, DiskUsage, MachineRole, NodeRow, Nodes, Problem, Server, ServerRole, ServerState,
+    Certificate, Datastore, DiskUsage, MachineRole, NODE_HEALTH, NodeRow, Nodes, Problem, Published, Server,
+    ServerRole, ServerState, Severity,
 };
+use skiff_client::ObjectView;
 use skiff_cluster::certificate::list::Validity;
+use skiff_failover::suspicion;
 use skiff_ingress::node::{CANNOT_LISTEN, UNUSABLE_PORT};
+use skiff_kubelet::failover::CANNOT_FENCE;
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::logs::forward::NOT_FORWARDED;
 use skiff_kubelet::node::host;
@@ -24,6 +28,8 @@ use skiff_volumes::disk::Disk;
 const NODES_MAX: usize = 100;
 /// Nodes write their own conditions.
 const MESSAGE_CHARS_MAX: usize = 2_000;
+const PUBLISHED_MAX: usize = 20;
+const REASON_BYTES_MAX: usize = 64;
 const FREE_BYTES_MIN: u64 = 16 << 20;
 const FREE_INODES_MIN: u64 = 100;
 const FREE_SPACE: &str = "Free some space; `skiff crictl rmi --prune` removes unused images.";
@@ -95,8 +101,7 @@ pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
     let has_leader = servers.iter().any(|server| server.role == ServerRole::Leader);
     // With etcd, the servers have no quorum of their own, and a follower is not always told who leads.
     if !has_leader && datastore == Datastore::Embedded {
-        let remedy = without_leader(servers);
-        problems.push(Problem::error("NoLeader", "no server is the leader, so all writes fail", remedy));
+        problems.push(no_leader(servers));
     }
 
     for Server { name, address, .. } in servers.iter().filter(|server| server.state == ServerState::Down) {
@@ -114,6 +119,10 @@ pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
         problems.push(Problem::warning("VersionSkew", message, "Upgrade the remaining servers, one at a time."));
     }
     problems
+}
+
+pub fn no_leader(servers: &[Server]) -> Problem {
+    Problem::error("NoLeader", "no server is the leader, so all writes fail", without_leader(servers))
 }
 
 /// Silence does not prove that a server is gone, and a reset beside running servers splits the cluster.
@@ -145,7 +154,8 @@ fn of_quorum(servers: &[Server]) -> Option<Problem> {
 
 /// `own` is the process that the report is about, whose log is known.
 pub fn of_nodes(objects: &[ObjectRef], own: &Process) -> (Nodes, Vec<Problem>) {
-    let mut nodes: Vec<_> = objects.iter().map(|object| (object.key().name(), object.view::<Node>())).collect();
+    let mut nodes: Vec<_> =
+        objects.iter().filter_map(|it| Some((it.key().name(), ObjectView::<Node>::new(it)?))).collect();
     nodes.sort_by_cached_key(|(name, node)| (node.is_ready(), *name));
 
     let mut problems = Vec::new();
@@ -175,7 +185,7 @@ fn row(name: &str, node: &Node) -> NodeRow {
     }
 }
 
-fn of_node(name: &str, node: &Node, own: Option<&Process>) -> Vec<Problem> {
+fn of_node(name: &str, node: &ObjectView<Node>, own: Option<&Process>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let ready = node.condition("Ready");
     if !node.is_ready() {
@@ -184,26 +194,45 @@ fn of_node(name: &str, node: &Node, own: Option<&Process>) -> Vec<Problem> {
         let message = format!("node {name} is not Ready{}: {why}", since.unwrap_or_default());
         let remedy = match own {
             Some(own) => format!("See {}, and run `skiff check`.", own.log()),
-            None => format!(
-                "Run `skiff status` on {name}. If the machine is gone for good: `skiff kubectl delete node {name}`."
-            ),
+            None => {
+                format!("Run `skiff status` on {name}. If the machine is gone for good: `skiff node remove {name}`.")
+            }
         };
         problems.push(Problem::error("NodeNotReady", message, remedy));
+    } else if suspicion::is_silent(node) {
+        let message = format!("the machine of node {name} does not answer");
+        let remedy = format!("Check its power and its network. If it is gone for good: `skiff node remove {name}`.");
+        problems.push(Problem::error(suspicion::CONDITION, message, remedy));
     }
 
     // The other conditions of a silent node are as old as its silence.
     if ready.is_none_or(|ready| ready.status != "Unknown") {
+        let published = published_by(node);
         let active = node.status.conditions.iter().filter(|condition| condition.is_true());
+        let active = active.filter(|condition| condition.kind != host::CONDITION || published.is_empty());
         problems.extend(active.filter_map(|condition| of_condition(name, condition)));
+        // The report has read the files of its own machine.
+        problems.extend(published.into_iter().filter(|problem| own.is_none() || problem.reason == host::CONDITION));
     }
     problems.into_iter().map(|problem| problem.about("node", name)).collect()
+}
+
+/// A node of an earlier release publishes nothing, so only its condition tells.
+fn published_by(node: &ObjectView<Node>) -> Vec<Problem> {
+    let published = node.meta().annotation(NODE_HEALTH).and_then(|text| serde_json::from_str::<Published>(text).ok());
+    let current = published.filter(|it| it.version == node.status.node_info.kubelet_version);
+    let problems = current.into_iter().flat_map(|it| it.problems).take(PUBLISHED_MAX);
+    problems
+        .filter(|problem| problem.reason.len().max(problem.cause.len()) <= REASON_BYTES_MAX)
+        .map(|problem| Problem { message: shortened(&problem.message), remedy: shortened(&problem.remedy), ..problem })
+        .collect()
 }
 
 fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
     let why = shortened(&condition.message);
     let evicts = |what: &str| format!("node {node} is short of {what}, and evicts pods");
     let (message, remedy) = match condition.kind.as_str() {
-        host::CONDITION => return Some(of_host(node, &condition.reason, &why)),
+        host::CONDITION => return Some(of_host_condition(node, &condition.reason, &why)),
         "DiskPressure" => (evicts("disk space or inodes"), FREE_SPACE),
         "MemoryPressure" => (evicts("memory"), "Find what uses it with `skiff kubectl top pods -A`, and set limits."),
         "PIDPressure" => (evicts("process IDs"), "Find what starts processes there, or raise `kernel.pid_max`."),
@@ -213,10 +242,19 @@ fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
     Some(Problem::error(&condition.kind, message, remedy))
 }
 
+/// A condition with several problems has only the reason of the first, so the others may be errors.
+fn of_host_condition(node: &str, reason: &str, message: &str) -> Problem {
+    let problem = of_host(node, reason, message);
+    // Any tenant can make the ingress try a port, which must not turn a warning into an error.
+    let count = message.split(host::ALSO).filter(|part| !part.starts_with(CANNOT_LISTEN)).count();
+    if count > 1 { Problem { severity: Severity::Error, ..problem } } else { problem }
+}
+
 /// What a node has found on its machine. The message has the remedy.
 pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
-    // Pods run in spite of these. A condition with several problems has only the reason of the first.
+    // Pods run in spite of these.
     let minor = [
+        CANNOT_FENCE,
         host::CGROUPS_MISSING,
         host::OPEN_FILES_LIMITED,
         NOT_FORWARDED,
@@ -224,14 +262,11 @@ pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
         UNUSABLE_PORT,
         SOURCE_FILTER_FAILS,
     ];
-    // Any tenant can make the ingress try a port, which must not turn a warning into an error.
-    let count = message.split(host::ALSO).filter(|part| !part.starts_with(CANNOT_LISTEN)).count();
-    let is_minor = minor.contains(&reason) && count <= 1;
-    let message = format!("on node {node}, {message}");
-    match is_minor {
+    let problem = match minor.contains(&reason) {
         true => Problem::warning(host::CONDITION, message, ""),
         false => Problem::error(host::CONDITION, message, ""),
-    }
+    };
+    Problem { cause: reason.chars().take(REASON_BYTES_MAX).collect(), ..problem }.on("node", node)
 }
 
 pub fn of_certificate(certificate: &Certificate, process: &Process) -> Option<Problem> {

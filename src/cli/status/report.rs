@@ -2,9 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use skiff_alerts::Severity;
 use skiff_cluster::certificate::list::Validity;
 use skiff_diagnosis::Diagnosis;
 use skiff_object::Timestamp;
+
+pub const NODE_HEALTH: &str = "node.skiff.io/health";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
@@ -136,11 +139,14 @@ pub struct DiskUsage {
     pub used_percent: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Problem {
     pub severity: Severity,
     /// Not an enum: nodes and newer servers have reasons of their own.
     pub reason: String,
+    /// For the reason `HostProblem`, what the component of the node has reported. Otherwise it is empty.
+    #[serde(default)]
+    pub cause: String,
     /// `node/NAME`, `server/NAME`, `certificate/NAME`, `claim/NAMESPACE/NAME`, or empty.
     pub subject: String,
     pub message: String,
@@ -148,11 +154,12 @@ pub struct Problem {
     pub remedy: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    Error,
-    Warning,
+/// The content of a Node's annotation [`NODE_HEALTH`].
+#[derive(Serialize, Deserialize)]
+pub struct Published {
+    /// After a rollback, the annotation is left over from another version.
+    pub version: String,
+    pub problems: Vec<Problem>,
 }
 
 impl Report {
@@ -186,11 +193,23 @@ impl Report {
 impl Problem {
     pub fn error(reason: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         let (reason, subject) = (reason.to_owned(), String::new());
-        Self { severity: Severity::Error, reason, subject, message: message.into(), remedy: remedy.into() }
+        Self {
+            severity: Severity::Error,
+            reason,
+            cause: String::new(),
+            subject,
+            message: message.into(),
+            remedy: remedy.into(),
+        }
     }
 
     pub fn warning(reason: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::error(reason, message, remedy) }
+    }
+
+    /// Words a problem of one machine for a reader who is elsewhere.
+    pub fn on(self, kind: &str, name: &str) -> Self {
+        Self { message: format!("on {kind} {name}, {}", self.message), ..self }.about(kind, name)
     }
 
     pub fn about(self, kind: &str, name: &str) -> Self {

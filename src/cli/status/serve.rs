@@ -7,28 +7,32 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::routing::get;
+use axum::routing::{get, post};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::bucket::Bucket;
+use super::monitor::{ClusterProblems, Examiner, Monitor};
 use super::process::Process;
 use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
 use super::volumes::{self, Backups, Objects};
-use super::{DIAGNOSIS_PATH, PATH, machine, pods, problems, workloads};
+use super::{ALERT_TEST_PATH, DIAGNOSIS_PATH, PATH, alerts, failover, machine, pods, problems, workloads};
 use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::extension::{self, Extension, Reply};
 use skiff_backup::SnapshotSchedule;
 use skiff_base::address;
 use skiff_base::service::{Scope, status as tasks};
 use skiff_base::turns::Turns;
+use skiff_client::ObjectView;
 use skiff_cluster::cluster::AWAY_MS;
-use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView};
+use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView, failover_obstacle};
 use skiff_cluster::join::server::JoinServer;
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
 use skiff_diagnosis::Diagnosis;
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
+use skiff_object::view::Node;
 use skiff_object::{Kind, ObjectRef, Status, User};
 use skiff_recovery::drill;
 use skiff_store::{KeyRange, Role};
@@ -59,17 +63,47 @@ pub struct StatusServer {
     virtual_ips: Vec<IpAddr>,
     ingress: Option<workloads::Ingress>,
     diagnoses: Turns,
+    has_failover: bool,
+    monitor: Arc<Monitor>,
 }
 
 impl Extension for StatusServer {
     fn routes(self: Arc<Self>) -> Router {
-        let own = Router::new().route(PATH, get(answer)).route(DIAGNOSIS_PATH, get(diagnosis)).with_state(self.clone());
+        let own = Router::new().route(PATH, get(answer)).route(DIAGNOSIS_PATH, get(diagnosis));
+        let own = own.route(ALERT_TEST_PATH, post(test_alerts)).with_state(self.clone());
         self.joining.clone().routes().merge(extension::for_users(self.cluster().api.clone(), own))
     }
 
     fn metrics(&self) -> String {
-        self.joining.metrics()
+        self.joining.metrics() + &self.monitor.metrics()
     }
+}
+
+impl Examiner for StatusServer {
+    fn machine(&self) -> BoxFuture<'_, Vec<Problem>> {
+        Box::pin(async {
+            let ClusterServer { api, peer_client, .. } = self.cluster();
+            let mut found = self.report_of_machine().await.problems;
+            // No leader is there to tell of these.
+            let lost_quorum = || (!api.store.has_quorum()).then(|| problems::no_leader(&[]));
+            found.extend(peer_client.rejection().as_deref().map(problems::rejected).or_else(lost_quorum));
+            found
+        })
+    }
+
+    fn cluster(&self) -> BoxFuture<'_, Option<ClusterProblems>> {
+        Box::pin(async {
+            let api = &self.cluster().api;
+            let view = workloads::View::of(api, self.joining.client.user(), workloads::Query::default()).await.ok()?;
+            let mut report = Report::of(machine::identity(&self.process, true), api.now());
+            self.add_cluster(&mut report, view.without_nodes(), Instant::now() + OBJECTS_TIMEOUT).await.ok()?;
+            Some(ClusterProblems { problems: report.problems, workloads: report.workloads? })
+        })
+    }
+}
+
+async fn test_alerts(State(server): State<Arc<StatusServer>>, _: RequestContext) -> Result<Reply, Status> {
+    server.monitor.test().await.map(Reply::text)
 }
 
 async fn answer(State(server): State<Arc<StatusServer>>, context: RequestContext) -> Result<Reply, Status> {
@@ -92,8 +126,18 @@ async fn diagnosis(State(server): State<Arc<StatusServer>>, context: RequestCont
 }
 
 impl StatusServer {
-    pub fn new(config: &ServerConfig, joining: JoinServer) -> Self {
+    /// Also starts the monitor behind alerts and metrics.
+    pub fn start(scope: &Scope, config: &ServerConfig, joining: JoinServer) -> anyhow::Result<Arc<Self>> {
+        let monitor = Monitor::new(config, joining.cluster.api.store.clone())?;
+        let server = Arc::new(Self::new(config, joining, monitor));
+        server.monitor.start(scope, server.clone(), Some(server.joining.client.clone()));
+        Ok(server)
+    }
+
+    fn new(config: &ServerConfig, joining: JoinServer, monitor: Arc<Monitor>) -> Self {
         Self {
+            monitor,
+            has_failover: config.settings().failures.failover,
             joining: Arc::new(joining),
             process: Process::of_server(config),
             schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
@@ -118,9 +162,20 @@ impl StatusServer {
     }
 
     async fn report(&self, user: &User) -> Result<Report, Status> {
+        let deadline = Instant::now() + OBJECTS_TIMEOUT;
+        let mut report = self.report_of_machine().await;
+        let view = workloads::View::of(&self.cluster().api, user, workloads::Query::default()).await?;
+
+        // The monitor leaves the bucket out, since each request to it may cost money.
+        let of_bucket = async { self.bucket.as_ref()?.problem().await };
+        let (added, of_bucket) = tokio::join!(self.add_cluster(&mut report, view, deadline), of_bucket);
+        report.add(of_bucket);
+        added.map(|()| report)
+    }
+
+    async fn report_of_machine(&self) -> Report {
         let ClusterServer { api, peer_client, .. } = self.cluster();
         let now = api.now();
-        let deadline = Instant::now() + OBJECTS_TIMEOUT;
         let process = self.process.clone();
         let mut report = Scope::blocking(move || machine::report(&process, true, now)).await;
         if let (Some(snapshots), Some(schedule)) = (&mut report.snapshots, &self.schedule) {
@@ -136,6 +191,16 @@ impl StatusServer {
         for ip in &self.virtual_ips {
             report.add(skiff_network::lb::obstacle(*ip).await.map(|why| problems::of_virtual_ip(*ip, why)));
         }
+        report.add(self.monitor.problems());
+        if self.failover_obstacle().is_none() {
+            report.add(failover::of_setting(self.has_failover, &self.nodes()));
+        }
+        report
+    }
+
+    /// Adds what every server would report alike.
+    async fn add_cluster(&self, report: &mut Report, view: workloads::View, deadline: Instant) -> Result<(), Status> {
+        let ClusterServer { api, peer_client, .. } = self.cluster();
         if self.issues_certificates {
             report.add(super::acme::problems(api));
         }
@@ -154,16 +219,15 @@ impl StatusServer {
         let (nodes, found) = problems::of_nodes(&nodes, &self.process);
         report.nodes = Some(nodes);
         report.add(found);
+        report.add(self.failover_obstacle().filter(|_| self.has_failover).as_deref().map(failover::refused));
+        report.add(failover::of_nodes(&self.nodes()));
 
         // The objects of a tenant must not cost the administrator the rest of the report.
-        let view = workloads::View::of(api, user, workloads::Query::default()).await?;
-        let (of_bucket, of_pods, of_volumes, of_workloads) = tokio::join!(
-            async { self.bucket.as_ref()?.problem().await },
+        let (of_pods, of_volumes, of_workloads) = tokio::join!(
             timeout_at(deadline, self.problems_of_pods()),
             timeout_at(deadline, self.problems_of_volumes()),
             timeout_at(deadline, view.diagnose(api, self.ingress.clone(), None)),
         );
-        report.add(of_bucket);
         report.add(of_pods.unwrap_or_else(|_| vec![not_examined("pods")]));
         report.add(of_volumes.unwrap_or_else(|_| vec![not_examined("volumes and their backups")]));
 
@@ -171,7 +235,15 @@ impl StatusServer {
         // The problems of nodes are in the report already.
         found.problems.retain(|problem| problem.chain[0].kind != "Node");
         report.workloads = Some(found);
-        Ok(report)
+        Ok(())
+    }
+
+    fn failover_obstacle(&self) -> Option<String> {
+        failover_obstacle(&self.cluster().api.store, self.cluster().peer_client.directory())
+    }
+
+    fn nodes(&self) -> Vec<ObjectView<Node>> {
+        self.all(&NODE).iter().filter_map(ObjectView::new).collect()
     }
 
     fn all(&self, kind: &Kind) -> Vec<ObjectRef> {
@@ -181,7 +253,13 @@ impl StatusServer {
     async fn problems_of_pods(&self) -> Vec<Problem> {
         let pods = self.all(&POD);
         let now = self.cluster().api.now();
-        Scope::blocking(move || pods::problems(&pods).into_iter().chain(pods::of_networks(&pods, now)).collect()).await
+        let nodes = self.nodes();
+        let state = self.cluster().api.store.state();
+        Scope::blocking(move || {
+            let crowded = failover::of_replicas(&pods, &nodes, &|key| state.get(key).cloned());
+            pods::problems(&pods).into_iter().chain(pods::of_networks(&pods, now)).chain(crowded).collect()
+        })
+        .await
     }
 
     async fn problems_of_volumes(&self) -> Vec<Problem> {
@@ -276,7 +354,11 @@ impl StatusServer {
 
 fn not_examined(what: &str) -> Problem {
     let message = format!("{what} could not be examined within {} s", OBJECTS_TIMEOUT.as_secs());
-    Problem::warning("NotExamined", message, "Try again. If this stays, look for a namespace with many large objects.")
+    Problem::warning(
+        alerts::NOT_EXAMINED,
+        message,
+        "Try again. If this stays, look for a namespace with many large objects.",
+    )
 }
 
 /// Unless the view `sees_all`, silence says nothing about a server.

@@ -158,7 +158,7 @@ fn a_report_is_one_screen() {
         n1     Ready      192.0.2.1   v1
 
         error:   node n2 is not Ready since 2027-01-15T07:00:00Z: silent [2J
-                 Run `skiff status` on n2. If the machine is gone for good: `skiff kubectl delete node n2`.
+                 Run `skiff status` on n2. If the machine is gone for good: `skiff node remove n2`.
         warning: 2 of 2 voting servers are up: the next failure stops all writes
                  Add a server or a witness.
     "#]]
@@ -176,9 +176,8 @@ fn a_diagnosis_that_saw_too_little_does_not_say_that_all_is_well() {
 }
 
 #[test]
-fn a_port_that_is_taken_does_not_make_another_problem_of_the_machine_worse() {
-    let severity =
-        |second: &str| problems::of_host("n", "OpenFilesLimited", &format!("few files. Also, {second}")).severity;
-    assert_eq!(severity(&skiff_ingress::node::cannot_listen_on(80)), Severity::Warning);
-    assert_eq!(severity("SELinux confines containerd"), Severity::Error);
+fn the_reason_of_a_machines_problem_decides_its_severity() {
+    let severity = |reason: &str| problems::of_host("n", reason, "few files. Also, more").severity;
+    assert_eq!(severity(skiff_ingress::node::UNUSABLE_PORT), Severity::Warning);
+    assert_eq!(severity("OfALaterRelease"), Severity::Error);
 }

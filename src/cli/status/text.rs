@@ -137,6 +137,12 @@ pub fn diagnosis(found: &Diagnosis) -> String {
     } else if found.problems.is_empty() {
         text += if found.starting { "No problems so far; pods are not ready yet.\n" } else { "No problems.\n" };
     }
+    for hint in &found.hints {
+        for link in &hint.chain {
+            text += &format!("hint:    {}: {}\n", printable(&link.identity()), printable(&link.message));
+        }
+        text += &format!("         {}\n", printable(&hint.remedy));
+    }
     if found.incomplete {
         text += "There are too many objects to examine all: choose a namespace with -n.\n";
     }

@@ -146,6 +146,11 @@ impl View {
         Ok(Self { query, readable, readable_everywhere, readable_custom, sees_dns, sees_logs })
     }
 
+    /// A diagnosis of this view asks no node for logs or ports, and so causes no traffic.
+    pub fn without_nodes(self) -> Self {
+        Self { sees_logs: false, ..self }
+    }
+
     /// `turn` is held until the work ends, also if the client leaves before.
     pub async fn diagnose(self, api: &Api, ingress: Option<Ingress>, turn: Option<Turn>) -> Result<Diagnosis, Status> {
         let state = api.store.state();

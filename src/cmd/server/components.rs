@@ -9,6 +9,7 @@ use crate::cmd::backend::NodeBackend;
 use crate::cmd::controller_manager::ControllerManager;
 use crate::cmd::damage::DamageReporter;
 use crate::cmd::full_disk;
+use crate::cmd::machine_monitor::MachineMonitor;
 use crate::cmd::manifests;
 use crate::cmd::metrics;
 use crate::cmd::node;
@@ -23,7 +24,7 @@ use skiff_config::addresses;
 use skiff_config::components::METRICS_SERVER;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
-use skiff_object::Timestamp;
+use skiff_object::{Timestamp, User};
 use skiff_sandbox::Children;
 use skiff_volume_gateway::LocalGateway;
 
@@ -92,7 +93,13 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
     manifests::start(&scope, server, cache.clone());
 
     let loops = ControllerManager::of(server, cache.clone());
-    loops.follow_leadership(&stages.next(root, "control plane"), api.store.role());
+    let scope = stages.next(root, "control plane");
+    loops.follow_leadership(&scope, api.store.role());
+    if config.run_controllers && !server.is_drill {
+        let client = client.acting_as(User::service_account("kube-system", "node-controller"));
+        let period = config.settings().failures.node_monitor_period.0;
+        MachineMonitor { cache: cache.clone(), client, store: api.store.clone(), period }.start(&scope);
+    }
 
     if config.run_node {
         let scope = stages.next(root, "node");
@@ -109,6 +116,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
     let sans = join::kubelet_sans(&config.node.name, &config.node.ips);
     let serving = pki.node(&config.node.name, sans, now)?;
     let setup = node::Setup {
+        process: skiff_status::Process::of_server(config),
         data_dir: config.data_dir.clone(),
         node: config.node.clone(),
         network: config.network.clone(),

@@ -88,6 +88,7 @@ async fn serve(config: ServerConfig, is_drill: bool) -> Result<()> {
     notify::stopping();
     if let Some(node) = &stages.node {
         signals.stop_pods_with_the_machine(node).await?;
+        skiff_kubelet::failover::give_back().await;
     }
     // Fails `/readyz` before anything stops.
     api.health.stop();

@@ -233,7 +233,7 @@ fn listen(
         cluster,
         tunnels: Arc::new(TunnelServer { api: api.clone(), dialer }),
     };
-    let _ = api.extension.set(Arc::new(StatusServer::new(config, joining)));
+    let _ = api.extension.set(StatusServer::start(http, config, joining)?);
 
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
     api::server::serve(api.clone(), listener, tls, config.node.containment.connection_limits(), http);

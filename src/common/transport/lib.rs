@@ -7,6 +7,7 @@ pub mod http1;
 pub mod listener;
 mod locality;
 mod proxy;
+pub mod pulse;
 pub mod relay;
 pub mod resolver;
 pub mod spdy;

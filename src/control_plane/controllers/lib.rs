@@ -67,6 +67,8 @@ pub static CONTROLLERS: &[&Controller] = &[
     &node::lifecycle::CONTROLLER,
     &node::ipam::CONTROLLER,
     &node::eviction::CONTROLLER,
+    &node::failover::CONTROLLER,
+    &node::spread::CONTROLLER,
     &node::podgc::CONTROLLER,
     &node::terminated::CONTROLLER,
     &load_balancer::CONTROLLER,

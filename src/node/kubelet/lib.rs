@@ -11,6 +11,7 @@ pub mod csi;
 pub mod devices;
 pub mod dra;
 pub mod evict;
+pub mod failover;
 pub mod images;
 pub mod logs;
 pub mod metrics;

@@ -93,7 +93,8 @@ impl Uplink {
     }
 
     async fn ask(&self, call: Call) -> Result<Answer, Status> {
-        if self.link.is_down() {
+        // The lease of fail-over could run out between two probes.
+        if self.link.is_down() && !skiff_failover::lease::is_renewal(&call) {
             return Err(Status::new(Reason::ServiceUnavailable, "no server answers"));
         }
         self.servers.call(call).await.inspect_err(|status| self.link.observe(status))

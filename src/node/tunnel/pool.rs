@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select_ok};
 use tokio::sync::watch;
 
 use super::choice::{in_order, to_hold};
@@ -14,6 +15,8 @@ use skiff_object::{Answer, Call, Reason, Status};
 
 /// How many servers a call tries. Clusters have three or five.
 const TRIES_MAX: usize = 8;
+/// For a call that cannot wait, each server has this long before the next one is asked too.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 /// Sends a call to one server.
 type ServerCall<T> = for<'a> fn(&'a RemoteBackend, &'a Call) -> BoxFuture<'a, Result<Result<T, Status>, Undelivered>>;
@@ -139,6 +142,21 @@ impl ServerPool {
         }
     }
 
+    /// A connection that has gone silent is noticed only by its pings, which takes longer than a lease lasts.
+    async fn race(&self, call: &Call) -> Result<Answer, Status> {
+        let attempts = (0..).zip(self.servers()).take(TRIES_MAX).map(|(position, server)| {
+            Box::pin(async move {
+                tokio::time::sleep(HEAD_START * position).await;
+                match server.remote.ask(call).await {
+                    Ok(Err(status)) if skiff_client::outage::is_outage(&status) => Err(status),
+                    answer => answer.map_err(|failure| failure.status),
+                }
+            })
+        });
+        // The seed is always among the servers.
+        select_ok(attempts).await?.0
+    }
+
     async fn try_all<T>(&self, call: &Call, ask: ServerCall<T>) -> Result<T, Status> {
         let mut failed = Status::new(Reason::ServiceUnavailable, "no server is known");
         for server in self.servers().iter().take(TRIES_MAX) {
@@ -155,6 +173,9 @@ impl ServerPool {
 
 impl Backend for ServerPool {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
+        if skiff_failover::lease::is_renewal(&call) {
+            return Box::pin(async move { self.race(&call).await });
+        }
         Box::pin(async move { self.try_all(&call, |remote, call| Box::pin(remote.ask(call))).await })
     }
 

@@ -11,20 +11,31 @@ fn with_log(all: &[ObjectRef], text: &str) -> Diagnosis {
     diagnose(&objects, time(200))
 }
 
+/// The reasons of the hints about the first object, if every log is `text`.
+fn hints(all: &[ObjectRef], text: &str) -> String {
+    let mut objects = everything(all);
+    for (_, log) in explain(&objects, &all[0], time(200)).questions.logs {
+        objects.observed.logs.insert(log, text.to_owned());
+    }
+    let found = explain(&objects, &all[0], time(200));
+    assert!(found.problems.is_empty() && with_log(all, text).problems.is_empty());
+    found.hints.into_iter().map(|hint| hint.reason).collect()
+}
+
 fn running_pod(name: &str, since_secs: i64) -> ObjectRef {
     let status = json!([{"name": "c", "ready": true, "state": {"running": {"startedAt": time(since_secs)}}}]);
     owned(&changed(&ready_pod(name), "status.containerStatuses", status), "StatefulSet", "d")
 }
 
 #[test]
-fn a_ready_pod_that_keeps_complaining_is_a_problem_once_it_has_had_time_to_start() {
+fn a_ready_pod_that_keeps_complaining_gives_a_hint_once_it_has_had_time_to_start() {
     let tree = json!({"spec": {"selector": {"matchLabels": {"app": "x"}}}, "status": {"readyReplicas": 1}});
     let set = object(&STATEFUL_SET, "d", tree);
     let log = "lookup db: no such host\nlookup db: no such host\n";
 
-    assert_eq!(summary(with_log(&[set.clone(), running_pod("p", 0)], log)), "LogsErrors d>p");
-    assert_eq!(summary(with_log(&[set.clone(), running_pod("p", 0)], "GET / 200\n")), "");
-    assert_eq!(summary(with_log(&[set, running_pod("p", 100)], log)), "");
+    assert_eq!(hints(&[set.clone(), running_pod("p", 0)], log), "LogsErrors");
+    assert_eq!(hints(&[set.clone(), running_pod("p", 0)], "GET / 200\n"), "");
+    assert_eq!(hints(&[set, running_pod("p", 100)], log), "");
 }
 
 #[test]
@@ -94,7 +105,7 @@ fn peers_that_wait_for_each_others_names_need_their_unready_addresses_published(
 #[test]
 fn a_pod_without_a_workload_is_examined_too() {
     let pod = changed(&running_pod("p", 0), "metadata.ownerReferences", json!([]));
-    assert_eq!(summary(with_log(&[pod], "bad address 'db'\nbad address 'db'\n")), "LogsErrors p");
+    assert_eq!(hints(&[pod], "bad address 'db'\nbad address 'db'\n"), "LogsErrors");
 }
 
 #[test]

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Arg, Command, CommandFactory};
-
-use crate::flags::Cli;
+use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\
 # Commands and flags
@@ -115,7 +113,7 @@ fn escape(text: &str) -> String {
 #[test]
 fn the_reference_is_current() {
     let mut reference = Reference { text: INTRODUCTION.to_owned(), ..Reference::default() };
-    for command in crate::local::with_config_flag(Cli::command()).get_subcommands() {
+    for command in crate::commands::all().get_subcommands() {
         reference.add(&format!("skiff {}", command.get_name()), command);
     }
     expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/flags.md")]

@@ -52,6 +52,7 @@ const FIELDS: &[(&str, &str, Shape)] = &[
     ("maxParallelImagePulls", "max-parallel-image-pulls", Scalar),
     ("maxPods", "max-pods", Scalar),
     ("memorySwap.swapBehavior", "swap-behavior", Scalar),
+    ("nodeStatusUpdateFrequency", "node-status-update-frequency", Scalar),
     ("podPidsLimit", "pod-max-pids", Scalar),
     ("port", "kubelet-port", Scalar),
     ("protectKernelDefaults", "protect-kernel-defaults", Scalar),
@@ -74,7 +75,8 @@ const MERGES_DEFAULTS: &str = "mergeDefaultEvictionSettings";
 const HARD: &str = "evictionHard";
 
 /// Go writes zero for these when they are not set, as in the files of kubeadm. Their flags take zero literally.
-const ZERO_IS_UNSET: &[&str] = &["evictionPressureTransitionPeriod", "imageMinimumGCAge", "maxPods", "port"];
+const ZERO_IS_UNSET: &[&str] =
+    &["evictionPressureTransitionPeriod", "imageMinimumGCAge", "maxPods", "nodeStatusUpdateFrequency", "port"];
 
 /// Signals that upstream accepts, and derives from those of the node.
 const DERIVED_SIGNALS: &[&str] = &["allocatableMemory.available", "containerfs.available", "containerfs.inodesFree"];

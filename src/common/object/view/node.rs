@@ -8,6 +8,9 @@ views! { Node = "nodes", Lease = "leases.coordination.k8s.io" }
 
 /// With the value `true`, the node keeps its pods while it is unreachable. Nodes cannot set labels with this prefix.
 pub const AUTONOMOUS_LABEL: &str = "node-restriction.kubernetes.io/autonomous";
+pub const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
+/// With this value, fail-over has set that taint. Only the pods of the node's lease have ended, and others may run on.
+pub const FENCED_VALUE: &str = "skiff-failover";
 
 fields! {
     Node {
@@ -91,7 +94,7 @@ impl Node {
 
     /// Whether an administrator has declared that the machine is switched off.
     pub fn is_out_of_service(&self) -> bool {
-        self.spec.taints.iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service")
+        self.spec.taints.iter().any(|taint| taint.key == OUT_OF_SERVICE_TAINT && taint.value != FENCED_VALUE)
     }
 
     /// The first address of the type, such as `InternalIP`.

@@ -26,6 +26,7 @@ pub struct Config {
     pub(super) reviews_images: bool,
     pub(super) image_policy: Option<image_policy::Settings>,
     pub(super) cluster_dns: ClusterDns,
+    pub(super) toleration_seconds: super::TolerationSeconds,
 }
 
 impl Default for Config {
@@ -36,11 +37,16 @@ impl Default for Config {
             reviews_images: false,
             image_policy: None,
             cluster_dns: ClusterDns::External,
+            toleration_seconds: Default::default(),
         }
     }
 }
 
 impl Config {
+    pub fn with_toleration_seconds(self, toleration_seconds: super::TolerationSeconds) -> Self {
+        Self { toleration_seconds, ..self }
+    }
+
     pub fn with_cluster_dns(self, cluster_dns: ClusterDns) -> Self {
         Self { cluster_dns, ..self }
     }

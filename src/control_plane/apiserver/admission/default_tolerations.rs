@@ -1,12 +1,21 @@
-//! DefaultTolerationSeconds: pods tolerate a not-ready or unreachable node for five minutes.
+//! DefaultTolerationSeconds: pods tolerate a not-ready or unreachable node for five minutes, or as configured.
 
 use super::plugin::Plugin;
 use super::{Attributes, Operation};
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath, json};
 
-const SECONDS: i64 = 300;
-const TAINTS: &[&str] = &["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TolerationSeconds {
+    pub not_ready: u32,
+    pub unreachable: u32,
+}
+
+impl Default for TolerationSeconds {
+    fn default() -> Self {
+        Self { not_ready: 300, unreachable: 300 }
+    }
+}
 
 pub struct DefaultTolerationSeconds;
 
@@ -15,10 +24,13 @@ impl Plugin for DefaultTolerationSeconds {
         if !on.is("pods") || !matches!(on.operation, Operation::Create | Operation::Update) {
             return Ok(());
         }
-        for taint in TAINTS {
+        let TolerationSeconds { not_ready, unreachable } = on.config.toleration_seconds;
+        for (taint, seconds) in
+            [("node.kubernetes.io/not-ready", not_ready), ("node.kubernetes.io/unreachable", unreachable)]
+        {
             if !pod.items("spec.tolerations").iter().any(|toleration| tolerates(toleration, taint)) {
                 let toleration = json!({
-                    "key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": SECONDS,
+                    "key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": i64::from(seconds),
                 });
                 pod.push_at("spec.tolerations", toleration);
             }

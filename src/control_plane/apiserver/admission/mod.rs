@@ -48,6 +48,7 @@ use skiff_object::tree::Tree;
 use super::metrics::Metrics;
 pub use attributes::{Attributes, Operation};
 pub use config::Config;
+pub use default_tolerations::TolerationSeconds;
 pub use dns_selectors::ClusterDns;
 use image_policy::ImagePolicy;
 use plugin::Plugin;

@@ -5,6 +5,7 @@
 //! address, so that a server that moved is found again by those it calls.
 
 mod departures;
+mod failover;
 mod join;
 mod join_members;
 mod leader_forwarder;
@@ -18,6 +19,7 @@ mod witness;
 
 use serde::{Deserialize, Serialize};
 
+pub use failover::failover_obstacle;
 pub(crate) use join::JoinServerRequest;
 pub use join::{Prepared, prepare};
 pub use join_members::join_members;

@@ -37,9 +37,7 @@ pub fn check_running(version: &str) -> Result<(), Status> {
 /// Checks that the `others` can follow a rotation. An earlier release would go on with the old keys, and would take the
 /// last volume backup from before the rotation for the newest.
 pub fn check_rotation(others: &[Member]) -> Result<(), Status> {
-    let release = |member: &Member| major_and_minor(member.version.split_once("+skiff")?.1);
-    let is_earlier = |member: &&Member| release(member).is_none_or(|release| release < ROTATING_RELEASE);
-    let names: Vec<&str> = others.iter().filter(is_earlier).map(|member| member.name.as_str()).collect();
+    let names = earlier_than(ROTATING_RELEASE, others);
     if names.is_empty() {
         return Ok(());
     }
@@ -50,6 +48,13 @@ pub fn check_rotation(others: &[Member]) -> Result<(), Status> {
         names.join(", ")
     );
     Err(Status::new(Reason::Forbidden, why))
+}
+
+/// The names of the members that run an earlier release of skiff.
+pub(super) fn earlier_than(first: (u64, u64), members: &[Member]) -> Vec<&str> {
+    let release = |member: &Member| major_and_minor(member.version.split_once("+skiff")?.1);
+    let is_earlier = |member: &&Member| release(member).is_none_or(|release| release < first);
+    members.iter().filter(is_earlier).map(|member| member.name.as_str()).collect()
 }
 
 fn major_and_minor(version: &str) -> Option<(u64, u64)> {

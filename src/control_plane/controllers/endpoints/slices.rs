@@ -13,6 +13,7 @@ use crate::node::autonomy;
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::ownership::controller_ref;
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
+use skiff_failover::suspicion::is_silent;
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, POD, SERVICE};
 use skiff_object::tree::{Map, json};
 use skiff_object::view::{EndpointSlice, Node, Pod, Service};
@@ -37,11 +38,11 @@ fn service_of_slice(_: &Snapshot, change: &Change) -> Vec<Key> {
     named_by_slice(change, OURS, &SERVICE)
 }
 
-/// Adding or removing a node, or changing its zone or autonomy, affects the endpoints of its pods.
+/// Adding or removing a node, or changing its zone, autonomy or silence, affects the endpoints of its pods.
 fn services_near_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let read = |node: &Option<_>| {
         let node = node.as_ref().and_then(ObjectView::<Node>::new)?;
-        Some((node.meta().label(ZONE).map(str::to_owned), autonomy::is_autonomous(&node)))
+        Some((node.meta().label(ZONE).map(str::to_owned), autonomy::is_autonomous(&node), is_silent(&node)))
     };
     if read(&change.before) == read(&change.after) {
         return Vec::new();
@@ -103,6 +104,10 @@ fn reconcile_family(
             groups.add(ports::of_slice(pod, service), endpoint);
         }
     }
+    // With the policy `Local`, each node has its own last endpoints.
+    if !service.spec.publish_not_ready_addresses && service.spec.internal_traffic_policy.as_deref() != Some("Local") {
+        groups.iter_mut().for_each(|group| leave_silent_machines(snap, service, group));
+    }
     if topology::is_enabled(service) {
         if let Err(reason) = topology::add_hints(snap, groups.iter_mut().flat_map(|group| group.desired.values_mut())) {
             plan.event(
@@ -126,6 +131,21 @@ fn reconcile_family(
         may_create: !service.is_deleting(),
     };
     slices.write(groups, existing, plan);
+}
+
+/// Makes the endpoints on silent machines unready, unless no other endpoint is ready. The suspicion may be wrong.
+fn leave_silent_machines(snap: &Snapshot, service: &Service, group: &mut Group) {
+    let ready = group.desired.values_mut().filter(|endpoint| endpoint.flag("conditions.ready") == Some(true));
+    let (silent, others): (Vec<_>, Vec<_>) = ready
+        .partition(|endpoint| snap.find::<Node>("", endpoint.text("nodeName")).is_some_and(|node| is_silent(&node)));
+    if others.is_empty() {
+        return;
+    }
+
+    // A pod with a name of its own in DNS is the last endpoint of that name.
+    for endpoint in silent.into_iter().filter(|endpoint| !(is_headless(service) && endpoint.has("hostname"))) {
+        endpoint.set("conditions.ready", false);
+    }
 }
 
 /// The Service's labels, plus those that identify the slice's Service and manager.

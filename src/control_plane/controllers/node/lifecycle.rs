@@ -25,7 +25,9 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Grace period for missing heartbeats.
+/// A node's lease lasts this many of its heartbeats.
+const HEARTBEATS_PER_LEASE: u32 = 4;
+/// The default grace period for missing heartbeats.
 const GRACE: Duration = Duration::from_secs(40);
 /// A node on a metered link asks for more with the duration of its lease.
 const GRACE_MAX: Duration = Duration::from_secs(20 * 60);
@@ -56,7 +58,7 @@ fn node_of_new_lease(_: &Snapshot, change: &Change) -> Vec<Key> {
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(node) = snap.get::<Node>(key) else { return };
     let posted_at = status_posted_at(snap, &node, plan);
-    let (deadline, known) = deadline(snap, &node, posted_at);
+    let (deadline, known) = deadline(snap, &node, posted_at, plan);
     let deadline = reconnected_by(snap, &node, plan).map_or(deadline, |by| by.max(deadline));
     let is_in_grace = snap.now() < deadline;
     if is_in_grace {
@@ -90,12 +92,12 @@ fn status_posted_at(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan) -
 }
 
 /// When the node's grace period ends, and whether it ever sent a heartbeat.
-fn deadline(snap: &Snapshot, node: &ObjectView<Node>, posted_at: Option<Timestamp>) -> (Timestamp, bool) {
+fn deadline(snap: &Snapshot, node: &ObjectView<Node>, posted_at: Option<Timestamp>, plan: &Plan) -> (Timestamp, bool) {
     let renewed_at = snap.renewed_at(&LEASE.key(NODE_LEASE_NAMESPACE, node.name()));
 
     // Our own clock may have been set back.
     match renewed_at.into_iter().chain(posted_at).filter(|at| *at <= snap.now() + GRACE).max() {
-        Some(last) => (last + grace(snap, node), true),
+        Some(last) => (last + grace(snap, node, plan), true),
         None if node.condition("Ready").is_some() => {
             let since = node.condition("Ready").and_then(|ready| ready.last_transition_time);
             let since = since.into_iter().chain(node.meta().creation_timestamp).find(|at| *at <= snap.now());
@@ -105,16 +107,31 @@ fn deadline(snap: &Snapshot, node: &ObjectView<Node>, posted_at: Option<Timestam
     }
 }
 
-fn grace(snap: &Snapshot, node: &ObjectView<Node>) -> Duration {
+fn grace(snap: &Snapshot, node: &ObjectView<Node>, plan: &Plan) -> Duration {
+    // A server cannot refuse the settings of an agent, so no node gets less than its heartbeats need.
+    let needed = if saves_traffic(snap, node) { lease_duration(snap, node) } else { heartbeat_late_after(snap, node) };
+    plan.node_grace.unwrap_or(GRACE).max(needed)
+}
+
+/// Whether the node's `--heartbeat-interval` was raised, as for a metered link.
+pub fn saves_traffic(snap: &Snapshot, node: &ObjectView<Node>) -> bool {
+    lease_duration(snap, node) > GRACE
+}
+
+pub(super) fn heartbeat_late_after(snap: &Snapshot, node: &ObjectView<Node>) -> Duration {
+    lease_duration(snap, node) / HEARTBEATS_PER_LEASE * 3 / 2
+}
+
+fn lease_duration(snap: &Snapshot, node: &ObjectView<Node>) -> Duration {
     let lease = snap.object(&LEASE.key(NODE_LEASE_NAMESPACE, node.name()));
     let lease_secs = lease.and_then(|lease| pick(&lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
-    lease_secs.map_or(GRACE, Duration::from_secs).clamp(GRACE, GRACE_MAX)
+    lease_secs.map_or(GRACE, Duration::from_secs).min(GRACE_MAX)
 }
 
 /// When a healthy node will have reported. It may have been unable to before the controllers ran, as without a quorum.
 pub(super) fn reconnected_by(snap: &Snapshot, node: &ObjectView<Node>, plan: &Plan) -> Option<Timestamp> {
     let for_all = RECONNECT_PER_NODE * zones::ready_nodes(snap) as u32;
-    Some(plan.observing_since? + grace(snap, node) + for_all)
+    Some(plan.observing_since? + grace(snap, node, plan) + for_all)
 }
 
 fn mark_unknown(snap: &Snapshot, node: &ObjectView<Node>, known: bool, plan: &mut Plan) {

@@ -2,9 +2,11 @@
 
 pub(crate) mod autonomy;
 pub mod eviction;
+pub mod failover;
 pub mod ipam;
 pub mod lifecycle;
 pub mod podgc;
+pub mod spread;
 mod taints;
 pub mod terminated;
 pub mod zones;

@@ -92,7 +92,7 @@ fn finish_deletion(snap: &Snapshot, pod: &ObjectView<Pod>, plan: &mut Plan) {
 }
 
 /// No kubelet will report the pod's end, and the holder of a finalizer, such as a Job, may wait for it.
-fn fail_and_delete(pod: &ObjectView<Pod>, cause: Option<Condition>, plan: &mut Plan) {
+pub(super) fn fail_and_delete(pod: &ObjectView<Pod>, cause: Option<Condition>, plan: &mut Plan) {
     if !pod.is_terminal() {
         let observed_generation = pod.meta().generation;
         let mut status = json!({"phase": "Failed", "observedGeneration": observed_generation});

@@ -224,6 +224,9 @@ impl Driver {
         let servers = self.options.servers.as_ref().map(|servers| servers.borrow().clone()).unwrap_or_default();
         let mut plan = Plan::new(self.settings.clone(), failure).with_servers(servers);
         plan.observing_since = Some(self.observation.since(snap.now()));
+        plan.elapsed = self.cache.elapsed();
+        plan.node_grace = self.options.node_grace;
+        plan.failover = self.options.failover.as_ref().map(|setting| *setting.borrow()).unwrap_or_default();
         plan
     }
 

@@ -77,6 +77,10 @@ pub struct Settings {
 pub struct Options {
     /// Without it, [`Plan::servers`] says that all are up.
     pub servers: Option<tokio::sync::watch::Receiver<Servers>>,
+    /// `--node-monitor-grace-period`. `None` is the default.
+    pub node_grace: Option<std::time::Duration>,
+    /// Without it, fail-over is off.
+    pub failover: Option<tokio::sync::watch::Receiver<super::node::failover::Setting>>,
 }
 
 /// Whether the servers and witnesses are up, with or without a Node.

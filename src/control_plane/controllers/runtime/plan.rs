@@ -26,6 +26,10 @@ pub struct Plan {
     pub(crate) memo: Option<Memo>,
     /// The start of the controllers, or the end of the last gap in their time.
     pub(crate) observing_since: Option<Timestamp>,
+    /// The monotonic clock, read after the snapshot was taken.
+    pub(crate) elapsed: Duration,
+    pub(crate) node_grace: Option<Duration>,
+    pub(crate) failover: crate::node::failover::Setting,
     servers: Servers,
     settings: Arc<Settings>,
     failure: Option<Failure>,

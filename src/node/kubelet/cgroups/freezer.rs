@@ -18,7 +18,7 @@ use skiff_base::service::Scope;
 
 /// In the kubelet's directory.
 const RECORD: &str = "frozen-cgroups";
-const V1_FILE: &str = "freezer.state";
+pub(crate) const V1_FILE: &str = "freezer.state";
 const V2_FILE: &str = "cgroup.freeze";
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// The guardian leaves the thaw to skiff for this long.
@@ -207,7 +207,7 @@ pub fn recover(state_dir: &Path) {
 }
 
 /// Tries all, also after a failure.
-pub(super) fn thaw(files: &[PathBuf]) -> io::Result<()> {
+pub(crate) fn thaw(files: &[PathBuf]) -> io::Result<()> {
     let mut result = Ok(());
     for file in files {
         match write(file, if file.ends_with(V1_FILE) { "THAWED" } else { "0" }) {

@@ -270,7 +270,7 @@ pub(crate) fn children(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// The UID in the name of a pod's cgroup or slice.
-fn pod_uid(name: &str) -> Option<String> {
+pub(crate) fn pod_uid(name: &str) -> Option<String> {
     match name.strip_suffix(".slice") {
         Some(slice) => Some(slice.rsplit_once("-pod")?.1.replace('_', "-")),
         None => name.strip_prefix("pod").map(str::to_owned),

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use crate::context::Context;
+use crate::failover::gate;
 use skiff_client::outage::is_outage;
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::AUTONOMOUS_LABEL;
@@ -37,6 +38,10 @@ struct Facts {
 
 /// Fails with the reason if the pod may not start now.
 pub async fn confirm(ctx: &Context, pod: &NodePod) -> Result<(), String> {
+    if !gate::is_open(ctx, pod) {
+        return Err(gate::CLOSED.into());
+    }
+
     let snap = ctx.cache.snapshot();
     let Some(known) = snap.object(&POD.key(pod.namespace(), pod.name())).filter(|_| !pod.is_static) else {
         return Ok(());
@@ -50,6 +55,9 @@ pub async fn confirm(ctx: &Context, pod: &NodePod) -> Result<(), String> {
         volumes: volumes(ctx, pod).await,
     };
     let Some(why) = needs_server(&facts) else { return Ok(()) };
+    if !gate::is_surely_open(pod) {
+        return Err(format!("it waits for a server, because {why}"));
+    }
 
     match ctx.client.get(&POD, pod.namespace(), pod.name()).await {
         Ok(now)

@@ -79,6 +79,8 @@ impl Shutdown {
             return;
         }
         tracing::info!("the machine is shutting down: stopping all pods");
+        // If the whole site shuts down, the quorum ends before the pods do, and the lease would run out.
+        crate::failover::set_stopping(true);
         ctx.recorder.record(Notice::Begun.event(&ctx.config.node_name));
         self.obstacle.send_replace(Some(SHUTTING_DOWN.into()));
 
@@ -132,6 +134,7 @@ impl Shutdown {
             tracing::info!("the shutdown was cancelled: starting the pods again");
             ctx.recorder.record(Notice::Cancelled.event(&ctx.config.node_name));
             if !self.is_expelled.load(Ordering::Relaxed) {
+                crate::failover::set_stopping(false);
                 pods.resume();
             }
             self.obstacle.send_replace(None);

@@ -63,6 +63,11 @@ impl Survey {
         with_netlink(read).await
     }
 
+    /// Whether `ip` is in one of this machine's local networks, where traffic costs nothing.
+    pub fn is_neighbour(&self, ip: IpAddr) -> bool {
+        self.addresses.iter().any(|own| own.has_neighbours && own.network.contains(&ip))
+    }
+
     /// Does what [`Survey::take`] does, with or without a runtime on the calling thread.
     pub fn take_blocking() -> Result<Self, NetlinkError> {
         on_thread(|| here(read))

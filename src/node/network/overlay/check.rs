@@ -2,6 +2,7 @@
 //!
 //! Each node probes the service proxy's `healthz` of a few peers through the pod network, once per address. Only failed
 //! probes are repeated, ever more rarely. A peer starts afresh when its addresses change or it becomes ready again.
+//! A firewall may be added later, so peers on the LAN also get a small probe now and then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +17,9 @@ use super::backend::Backend;
 use super::peer::Peer;
 use super::plan::Problem;
 use crate::cni::config::gateway;
+use crate::netlink::survey::Survey;
 use skiff_base::backoff::Backoff;
+use skiff_transport::pulse;
 
 const HEALTH_PORT: u16 = 10256;
 /// Peers that each node probes. This covers all pairs of a small cluster.
@@ -25,6 +28,8 @@ const TARGETS_MAX: usize = 3;
 const SETTLE: Duration = Duration::from_secs(5);
 /// Its maximum is also how long a problem may be reported after the firewall was opened.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(300));
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+const PING_LIMIT: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Failure threshold, which tolerates a restart of the peer.
 const FAILURES_MAX: u32 = 2;
@@ -122,6 +127,10 @@ pub async fn run(
             changed = targets.changed() => changed,
             changed = mtu.changed(), if retry_at.is_some() => changed,
             () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => Ok(()),
+            silent = until_one_is_silent(&answered), if !answered.is_empty() => {
+                answered.remove(&silent);
+                Ok(())
+            }
         };
         if changed.is_err() {
             return;
@@ -130,11 +139,25 @@ pub async fn run(
     }
 }
 
+async fn until_one_is_silent(targets: &BTreeSet<Target>) -> Target {
+    loop {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        let Ok(survey) = Survey::take().await else { continue };
+        for target in targets.iter().filter(|target| survey.is_neighbour(target.machine)) {
+            if !pulse::answers(SocketAddr::new(target.gateway, HEALTH_PORT), ANSWER_LIMIT).await {
+                return target.clone();
+            }
+        }
+    }
+}
+
 async fn probe_peer(gateway: IpAddr) -> Outcome {
     let mut stream = match timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(gateway, HEALTH_PORT))).await {
         Ok(Ok(stream)) => stream,
         // A refused connection proves that the node is reachable.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return Outcome::Answers,
+        // The peer's firewall may close only this port.
+        _ if pulse::answers(SocketAddr::new(gateway, HEALTH_PORT), PING_LIMIT).await => return Outcome::Answers,
         Ok(Err(_)) | Err(_) => return Outcome::Silent,
     };
     let padding = "x".repeat(PADDING_BYTES);

@@ -36,6 +36,7 @@ use self::underlay::{ETHERNET_MTU, Underlay};
 use super::PodNetwork;
 use super::netlink::monitor;
 use skiff_base::error::ErrorChain;
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
 use skiff_client::identity::{can_tell_absence, is_absent_since_restore};
@@ -44,6 +45,7 @@ use skiff_object::kind::NODE;
 use skiff_object::view::Node;
 use skiff_object::{Key, Status};
 
+const PEERS_UNREACHABLE: &str = "PodNetworkIncomplete";
 /// Debounce interval: many nodes may join at once.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// A sync reads the routes to all nodes, so larger clusters pause longer between syncs.
@@ -104,6 +106,18 @@ pub fn is_private(cidr: &IpNet) -> bool {
 
 /// Connects this node's pods with those of all others until the scope stops.
 pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips: watch::Receiver<Vec<IpAddr>>) {
+    start_reporting(scope, api, config, pods, node_ips, None);
+}
+
+/// As [`start`], and publishes the faults of the pod network among the node's `problems`.
+pub fn start_reporting(
+    scope: &Scope,
+    api: Api,
+    config: Config,
+    pods: PodNetwork,
+    node_ips: watch::Receiver<Vec<IpAddr>>,
+    problems: Option<Problems>,
+) {
     let kernel_changes = monitor::start(scope);
     let (targets, probe_targets) = watch::channel(Vec::new());
     let (unreachable, found) = watch::channel(Vec::new());
@@ -112,6 +126,7 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
     let overlay = Overlay {
         kernel: Kernel::new(&config, backend),
         reporter: Reporter::new(config.node.clone(), api.client, api.recorder),
+        problems,
         cache: api.cache,
         config,
         pods,
@@ -150,6 +165,7 @@ struct Overlay {
     cache: Arc<Cache>,
     kernel: Kernel,
     reporter: Reporter,
+    problems: Option<Problems>,
     pods: PodNetwork,
     /// All nodes of the cluster, this one too.
     peers: BTreeMap<String, Peer>,
@@ -236,6 +252,7 @@ impl Overlay {
 
     /// Reconciles the overlay. Returns whether it succeeded.
     async fn reconcile(&mut self, node_ips: &[IpAddr], mut problems: Vec<Problem>) -> bool {
+        let has_failed_probes = !problems.is_empty();
         let failure = match self.connect(node_ips, &mut problems).await {
             Ok(()) => None,
             // Existing routes keep working.
@@ -245,6 +262,12 @@ impl Overlay {
             }
             Err(error) => Some(ErrorChain(&error).to_string()),
         };
+        // All nodes see a conflict between two of them, so the first one speaks for the others. A failure has its own condition.
+        let is_first = self.peers.values().find(|peer| peer.is_ready).is_some_and(|peer| peer.name == self.config.node);
+        if let Some(of_node) = &self.problems {
+            let problem = problems.first().filter(|_| has_failed_probes || is_first);
+            of_node.set(PEERS_UNREACHABLE, problem.map(|problem| problem.message.clone()));
+        }
         if let Some(why) = &failure {
             problems.push(Problem::new("PodNetworkIsDown", why.clone()));
         }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `skiff status` reports a path that its backend does not know until a request succeeds, a ready pod that only logs errors,
-# and a custom resource whose operator is gone.
+# `skiff status` reports a path that its backend does not know until a request succeeds, and a custom resource whose operator is gone.
+# A ready pod that only logs errors gets a hint when the user asks about its workload.
 . "$CHECKS/lib.sh"
 up 1
 k create deployment worker --image busybox:lab -- sh -c 'while sleep 5; do wget -q http://127.0.0.1:81; done' >/dev/null
@@ -16,13 +16,13 @@ apply <<<'{apiVersion: x.test/v1, kind: Thing, metadata: {name: thing, finalizer
 
 found() { k get --raw /v1-skiff/diagnosis?namespace=default "$@" | jq -r '.problems[] | "\(.chain[0].name):\(.reason)"' | sort | xargs; }
 within 30 '[[ $(get web.test /app/missing) = *"404 Not Found"*"URL was not found"* ]]' || broken "the backend gets no request"
-expected='thing:FinalizerStuck web:NothingServed worker:LogsErrors'
+expected='thing:FinalizerStuck web:NothingServed'
 within 240 'sleep 5; [ "$(found)" = "$expected" ]'
 is "the problems" "$expected" "$(found)"
 is "the answer" '.*Service web .* 404 Not Found.*' "$(on 1 skiff status --data-dir $D/1 ingress/web)"
-is "the log" '.*Connection refused.*' "$(on 1 skiff status --data-dir $D/1 deployment/worker)"
+is "the hint" yes "$(works "on 1 skiff status --data-dir $D/1 deployment/worker | grep '^hint: .*Connection refused'")"
 is "the problems for a user without rights" "" "$(found --as nobody)"
 
 is "a page that exists" ok "$(get web.test /app/page)"
-is "the end of the report" yes "$(works '[[ $(found) = thing:*Stuck?worker:* ]]')"
+is "the end of the report" yes "$(works '[[ $(found) = thing:*Stuck ]]')"
 tally

@@ -275,7 +275,7 @@ fn read_stall(path: &Path, meter: &mut StallMeter, now: Duration) -> Stall {
     total_stall(path).map_or(Stall::None, |total| meter.observe(total, now))
 }
 
-fn lock_memory() -> nix::Result<()> {
+pub(crate) fn lock_memory() -> nix::Result<()> {
     // Without `MCL_ONFAULT`, the whole executable would be read and locked.
     let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault)

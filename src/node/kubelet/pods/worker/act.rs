@@ -10,6 +10,7 @@ use super::state::{Action, Begun, Outcome};
 use super::volumes::Volumes;
 use crate::context::ContextRef;
 use crate::devices::assign;
+use crate::failover::gate;
 use crate::images::Images;
 use crate::metrics::{
     Counted, FAILED_CONTAINERS, FAILED_PODS, FAILED_USER_NAMESPACES, STARTED_CONTAINERS, STARTED_PODS,
@@ -46,7 +47,7 @@ impl Executor {
         let Begun { pod, seen, .. } = begun;
         match action {
             Action::Confirm => self.confirm(pod).await,
-            Action::SetUpVolumes => Outcome::SetUp(self.set_up_volumes(pod, seen).await),
+            Action::SetUpVolumes => self.set_up_volumes_under_lease(pod, seen).await,
             Action::Step(step) => self.step(pod, step, seen).await,
             Action::Resize(resizes, applied) => self.resize(pod, resizes, applied.clone()).await,
             Action::Collect(garbage) => self.collect(pod, garbage, seen).await,
@@ -101,6 +102,15 @@ impl Executor {
         Outcome::NotStarted(Failure { waiting, retry_at: self.ctx.now() + CONFIRM_RETRY })
     }
 
+    async fn set_up_volumes_under_lease(&mut self, pod: &NodePod, seen: &Seen) -> Outcome {
+        let ctx = self.ctx.clone();
+        if let Some(set_up) = gate::while_open(&ctx, pod, Box::pin(self.set_up_volumes(pod, seen))).await {
+            return Outcome::SetUp(set_up);
+        }
+        tokio::time::sleep(CONFIRM_RETRY).await;
+        Outcome::Interrupted
+    }
+
     async fn step(&mut self, pod: &NodePod, step: &Step, seen: &Seen) -> Outcome {
         let ctx = &self.ctx;
         match step {
@@ -117,6 +127,11 @@ impl Executor {
                     kill::container(ctx, pod, instance, seen, grace, Some(*why), None).await;
                 }
                 Outcome::Done
+            }
+            // A start that passes here and then stalls finds its sandbox killed.
+            Step::Start { .. } if !gate::is_open(ctx, pod) => {
+                let waiting = Waiting::new("ContainerCreating", gate::CLOSED);
+                Outcome::NotStarted(Failure { waiting, retry_at: ctx.now() + CONFIRM_RETRY })
             }
             Step::Start { name, role, attempt } => {
                 let Some((_, container)) = pod.container(name) else { return Outcome::Done };

@@ -1,0 +1,114 @@
+//! Turns the problems of a report into alerts. Pure.
+//!
+//! An alert leaves the site, so it has no text that a tenant's program may have written.
+
+use super::failover::{CROWDED, NOT_FAILED_OVER};
+use super::redact::redact;
+use super::report::{Problem, Severity};
+use skiff_alerts::{Alert, Observation};
+use skiff_diagnosis::Diagnosis;
+use skiff_failover::suspicion;
+
+pub const NOT_DELIVERED: &str = "AlertsNotDelivered";
+pub const NOT_EXAMINED: &str = "NotExamined";
+/// These are views of one event, and become one alert. The first has the best words.
+const MACHINE_DOWN: [&str; 3] = [suspicion::CONDITION, "NodeNotReady", "ServerDown"];
+/// These follow from a machine that is down.
+const CONSEQUENCES: [&str; 2] = ["NoFaultTolerance", NOT_FAILED_OVER];
+/// Only `skiff status` mentions these.
+const UNSENT: [&str; 3] = [CROWDED, NOT_DELIVERED, NOT_EXAMINED];
+
+/// The problems that only this server or witness knows.
+pub fn of_machine(problems: &[Problem], name: &str) -> Observation {
+    let sent = problems.iter().filter(|problem| !UNSENT.contains(&problem.reason.as_str()));
+    let alerts = sent.map(|problem| {
+        let subject = format!("server/{name}/{}", problem.subject).trim_end_matches('/').to_owned();
+        Alert { subject, ..alert(&problem.clone().on("server", name)) }
+    });
+    Observation { alerts: alerts.collect(), is_complete: true, silent_subjects: Vec::new() }
+}
+
+pub fn of_cluster(problems: &[Problem], workloads: &Diagnosis) -> Observation {
+    let down = MACHINE_DOWN.iter().flat_map(|reason| problems.iter().filter(move |problem| problem.reason == *reason));
+    let mut alerts: Vec<Alert> = down.map(machine_down).collect();
+
+    let consequences: &[&str] = if alerts.is_empty() { &[] } else { &CONSEQUENCES };
+    let left_out = [&MACHINE_DOWN[..], &UNSENT, consequences].concat();
+    alerts.extend(problems.iter().filter(|problem| !left_out.contains(&problem.reason.as_str())).map(alert));
+
+    let is_of_node = |problem: &&skiff_diagnosis::Problem| problem.chain.last().is_some_and(|link| link.kind == "Node");
+    alerts.extend(workloads.problems.iter().filter(|problem| !is_of_node(problem)).filter_map(of_workload));
+
+    let silent = problems.iter().filter(|problem| MACHINE_DOWN.contains(&problem.reason.as_str()));
+    Observation {
+        alerts,
+        is_complete: !workloads.incomplete && problems.iter().all(|problem| problem.reason != NOT_EXAMINED),
+        silent_subjects: silent.map(|problem| problem.subject.clone()).collect(),
+    }
+}
+
+fn machine_down(problem: &Problem) -> Alert {
+    let name = problem.subject.split_once('/').unwrap_or_default().1;
+    Alert { reason: "MachineDown".into(), subject: format!("machine/{name}"), ..alert(problem) }
+}
+
+fn alert(problem: &Problem) -> Alert {
+    let Problem { severity, reason, cause, subject, message, remedy } = problem;
+    // The error of a backup may quote the output of a hook.
+    let message = match subject.strip_prefix("claim/") {
+        Some(claim) => format!("claim {claim} has the problem {reason}; `skiff status` has the details"),
+        None => redact(message, &[]),
+    };
+    let reason = if cause.is_empty() { reason } else { cause };
+    Alert { reason: reason.clone(), subject: subject.clone(), severity: *severity, message, remedy: remedy.clone() }
+}
+
+/// The cause is no part of the alert's identity, since it changes while a pod crashes and starts again.
+fn of_workload(problem: &skiff_diagnosis::Problem) -> Option<Alert> {
+    let object = problem.chain.first()?;
+    // A tenant can write anything into the owner reference from which this name comes.
+    let identity: String =
+        object.identity().chars().filter(|it| it.is_ascii_alphanumeric() || " /.-".contains(*it)).collect();
+    let namespace = if object.namespace.is_empty() { String::new() } else { format!(" -n {}", object.namespace) };
+    Some(Alert {
+        reason: "WorkloadProblem".into(),
+        subject: identity.replace(' ', "/"),
+        severity: Severity::Warning,
+        message: format!("{identity} has the problem {}", problem.reason),
+        remedy: format!("`skiff status{namespace}` shows the cause and its remedy."),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn diagnosis(kinds: &[&str]) -> Diagnosis {
+        let link =
+            |kind| json!({"apiVersion": "v1", "kind": kind, "namespace": "shop", "name": "db", "message": "hunter2"});
+        let chain = Vec::from_iter(kinds.iter().map(link));
+        serde_json::from_value(json!({"problems": [{"reason": "Crashed", "chain": chain, "remedy": "hunter2"}]}))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_dead_server_with_its_node_and_its_pods_has_one_identity() {
+        let problems = [
+            Problem::error("ServerDown", "", "").about("server", "n2"),
+            Problem::error("NodeNotReady", "", "").about("node", "n2"),
+            Problem::warning("NoFaultTolerance", "", ""),
+        ];
+        let alerts = of_cluster(&problems, &diagnosis(&["StatefulSet", "Pod", "Node"])).alerts;
+        let identities = Vec::from_iter(alerts.iter().map(|alert| (alert.reason.as_str(), alert.subject.as_str())));
+        assert_eq!(identities, [("MachineDown", "machine/n2"); 2]);
+    }
+
+    #[test]
+    fn no_alert_quotes_what_a_pod_has_written() {
+        let problems = [Problem::error("BackupFailed", "the hook said hunter2", "").about("claim", "shop/db")];
+        let alerts = of_cluster(&problems, &diagnosis(&["StatefulSet", "Pod"])).alerts;
+        assert!(alerts.len() == 2 && !format!("{alerts:?}").contains("hunter2"), "{alerts:?}");
+    }
+}

@@ -1,0 +1,75 @@
+//! Whether the cluster is ready for the death of a machine.
+
+use super::report::Problem;
+use skiff_client::ObjectView;
+use skiff_failover::crowding::{Return, crowded};
+use skiff_failover::lease::{Lease, State, is_known_to};
+use skiff_failover::mobility::Lookup;
+use skiff_failover::suspicion::is_silent;
+use skiff_object::ObjectRef;
+use skiff_object::view::Node;
+
+pub const CROWDED: &str = "ReplicasOnOneNode";
+pub const NOT_FAILED_OVER: &str = "NotFailedOver";
+const NODES_MAX: usize = 20;
+
+pub fn refused(why: &str) -> Problem {
+    Problem::error("FailoverRefused", format!("--failover has no effect: {why}"), "")
+}
+
+/// The leader's setting counts, and shows in the leases.
+pub fn of_setting(is_set: bool, nodes: &[ObjectView<Node>]) -> Option<Problem> {
+    let is_on = nodes.iter().filter_map(|node| Lease::of(node.object())).any(|lease| lease.state != State::Fenced);
+    let message = "this server and the leader differ in --failover, so fail-over changes with the leader";
+    (is_set != is_on && !nodes.is_empty())
+        .then(|| Problem::warning("FailoverDiffers", message, "Set it on all servers."))
+}
+
+pub fn of_nodes(nodes: &[ObjectView<Node>]) -> Vec<Problem> {
+    nodes.iter().filter_map(|node| Some(of_node(node)?.about("node", node.name()))).take(NODES_MAX).collect()
+}
+
+fn of_node(node: &ObjectView<Node>) -> Option<Problem> {
+    let name = node.name();
+    let is_down = is_silent(node) || !node.is_ready();
+    match Lease::of(node.object())?.state {
+        State::Idle if is_down => Some(Problem::warning(
+            NOT_FAILED_OVER,
+            format!("node {name} holds no lease, so its pods that may run only once do not start elsewhere"),
+            "skiff was stopped there, or the node could not fence itself. Bring the node back, or remove it.",
+        )),
+        State::Idle if !is_known_to(node) => Some(Problem::warning(
+            NOT_FAILED_OVER,
+            format!(
+                "node {name} runs a version without fail-over, so its pods that may run only once would not start elsewhere"
+            ),
+            "Upgrade the node.",
+        )),
+        State::Fenced if !is_down => Some(Problem::warning(
+            "NodeFenced",
+            format!("node {name} is back, but takes no pods until it has cleaned up those that have failed over"),
+            "If this lasts, look in its log for a volume that cannot be unmounted.",
+        )),
+        State::Idle | State::Held | State::Revoked | State::Fenced => None,
+    }
+}
+
+pub fn of_replicas(pods: &[ObjectRef], nodes: &[ObjectView<Node>], find: Lookup<'_>) -> Option<Problem> {
+    let returns =
+        nodes.iter().filter_map(|node| Some(Return { node, time: node.condition("Ready")?.last_transition_time? }));
+    let found = crowded(pods.iter(), nodes, &Vec::from_iter(returns), find);
+    let pod = found.first()?;
+
+    let more = if found.len() > 1 {
+        format!(", and {} more workloads are as crowded", found.len() - 1)
+    } else {
+        String::new()
+    };
+    let message = format!(
+        "pod {}/{} and all its other replicas run on node {}{more}",
+        pod.namespace(),
+        pod.name(),
+        pod.spec.node_name
+    );
+    Some(Problem::warning(CROWDED, message, "Delete that pod, so that its successor can go to another node."))
+}

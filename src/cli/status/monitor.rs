@@ -1,0 +1,243 @@
+//! Looks at the problems while nobody asks, for alerts and metrics. Without a receiver or a scraper, it does nothing.
+//!
+//! Each server and witness sends the problems of its own machine, and the leader those of the cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::Method;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+use super::process::Process;
+use super::report::{Datastore, Problem, Severity};
+use super::{ALERT_TEST_PATH, alerts, machine, problems};
+use skiff_alerts::{Dispatcher, Endpoint, Settings, Storage};
+use skiff_base::clock::{ClockRef, SystemClock};
+use skiff_base::metrics::Samples;
+use skiff_base::service::Scope;
+use skiff_client::Client;
+use skiff_config::ServerConfig;
+use skiff_diagnosis::Diagnosis;
+use skiff_object::{Reason, Status, Timestamp};
+use skiff_store::Store;
+
+const LEDGER_FILE: &str = "server/alerts.json";
+const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+/// A large cluster is examined less often: the pause is this many times as long as the examination.
+const PAUSE_FACTOR: u32 = 10;
+const PAUSE_FACTOR_WITHOUT_ALERTS: u32 = 300;
+/// More than this is a stall, and says nothing about the size of the cluster.
+const EXAMINATION_MAX: Duration = Duration::from_secs(3);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+pub trait Examiner: Send + Sync + 'static {
+    fn machine(&self) -> BoxFuture<'_, Vec<Problem>>;
+
+    /// Returns `None` if the cluster cannot be examined.
+    fn cluster(&self) -> BoxFuture<'_, Option<ClusterProblems>>;
+}
+
+pub struct ClusterProblems {
+    pub problems: Vec<Problem>,
+    pub workloads: Diagnosis,
+}
+
+pub struct Monitor {
+    settings: Settings,
+    process: Process,
+    store: Store,
+    clock: ClockRef,
+    is_scraped: Notify,
+    page: watch::Sender<String>,
+    delivery_failure: watch::Sender<Option<String>>,
+    heartbeat_failure: watch::Sender<Option<String>>,
+}
+
+struct Witness(Arc<Monitor>);
+
+/// `skiff alert test`
+pub async fn test_alerts(kubeconfig: &Path) -> Result<()> {
+    let answer = skiff_admin::send(kubeconfig, Method::POST, ALERT_TEST_PATH, Bytes::new()).await?;
+    skiff_admin::output::print(String::from_utf8_lossy(&answer).into_owned())
+}
+
+pub fn monitor_witness(scope: &Scope, config: &ServerConfig, store: Store) -> Result<()> {
+    let monitor = Monitor::new(config, store)?;
+    monitor.start(scope, Arc::new(Witness(monitor.clone())), None);
+    Ok(())
+}
+
+impl Monitor {
+    pub fn new(config: &ServerConfig, store: Store) -> Result<Arc<Self>> {
+        let mut settings = config.settings().alerts.read(&config.node.name)?;
+        // A drill may have the settings of its original, and its signs of life would hide that site's death.
+        if skiff_recovery::drill::is_drill(&config.data_dir)? {
+            settings = Settings { receiver: None, heartbeat: None, ..settings };
+        }
+        Ok(Arc::new(Self {
+            settings,
+            process: Process::of_server(config),
+            store,
+            clock: SystemClock::shared(),
+            is_scraped: Notify::new(),
+            page: Default::default(),
+            delivery_failure: Default::default(),
+            heartbeat_failure: Default::default(),
+        }))
+    }
+
+    /// A witness has no `client`.
+    pub fn start(self: &Arc<Self>, scope: &Scope, examiner: Arc<dyn Examiner>, client: Option<Client>) {
+        if let Some(endpoint) = self.settings.heartbeat.clone().filter(|_| client.is_some()) {
+            scope.supervise_with("signs of life", (self.clone(), endpoint), |(monitor, endpoint)| {
+                Box::pin(monitor.send_heartbeats(endpoint))
+            });
+        }
+        scope.supervise_with("health monitor", (self.clone(), examiner, client), |(monitor, examiner, client)| {
+            Box::pin(monitor.run(&**examiner, client.as_ref()))
+        });
+    }
+
+    /// Returns the result of the last look, and asks for another.
+    pub fn metrics(&self) -> String {
+        self.is_scraped.notify_one();
+        self.page.borrow().clone()
+    }
+
+    /// The receivers that fail.
+    pub fn problems(&self) -> Vec<Problem> {
+        let of_leader = || self.store.state().get(&skiff_alerts::shared_key()).and_then(skiff_alerts::failure_in);
+        let of_delivery = self.delivery_failure.borrow().clone().or_else(of_leader);
+        let of_delivery = of_delivery.filter(|_| self.settings.receiver.is_some()).map(|why| {
+            let remedy = "Check the uplink and `--alert-url`. The messages wait meanwhile.";
+            Problem::error(alerts::NOT_DELIVERED, format!("alerts cannot be delivered to {why}"), remedy)
+        });
+        let of_heartbeat = self.heartbeat_failure.borrow().as_ref().map(|why| {
+            let remedy = "Check the uplink and `--alert-heartbeat-url`.";
+            Problem::warning("HeartbeatNotDelivered", format!("signs of life cannot be delivered to {why}"), remedy)
+        });
+        of_delivery.into_iter().chain(of_heartbeat).collect()
+    }
+
+    pub async fn test(&self) -> Result<String, Status> {
+        let Settings { site, receiver, heartbeat } = &self.settings;
+        let name = &self.process.name;
+        if receiver.is_none() && heartbeat.is_none() {
+            return Err(Status::bad_request(format!("server {name} sends no alerts: set --alert-url on all servers")));
+        }
+
+        let failed =
+            |error| Status::new(Reason::ServiceUnavailable, format!("server {name} cannot deliver to {error}"));
+        let mut said = String::new();
+        if let Some(receiver) = receiver {
+            receiver.test(site, self.now()).await.map_err(failed)?;
+            said += &format!("server {name} has delivered a test message\n");
+        }
+        if let Some(heartbeat) = heartbeat {
+            heartbeat.get().await.map_err(failed)?;
+            said += &format!("server {name} has delivered a sign of life\n");
+        }
+        Ok(said)
+    }
+
+    async fn run(&self, examiner: &dyn Examiner, client: Option<&Client>) {
+        let mut own = self.open(Storage::File(self.process.data_dir.join(LEDGER_FILE))).await;
+        let mut shared = None;
+        let mut shared_term = None;
+        loop {
+            if own.is_none() {
+                self.is_scraped.notified().await;
+            }
+
+            // Between two terms, another leader may have changed the ledger.
+            let term = self.leading_term();
+            if std::mem::replace(&mut shared_term, term) != term || shared.is_none() {
+                shared = match client.filter(|_| term.is_some()) {
+                    Some(client) => self.open(Storage::Shared(client.clone())).await,
+                    None => None,
+                };
+            }
+
+            let began = Instant::now();
+            let of_machine = examiner.machine().await;
+            let of_cluster = if term.is_some() { examiner.cluster().await } else { None };
+            let factor = if own.is_some() { PAUSE_FACTOR } else { PAUSE_FACTOR_WITHOUT_ALERTS };
+            let pause = LOOK_INTERVAL.max(began.elapsed().min(EXAMINATION_MAX) * factor);
+            self.page.send_replace(page(&of_machine, of_cluster.as_ref()));
+
+            if let Some((shared, found)) = shared.as_mut().zip(of_cluster).filter(|_| self.leading_term() == term) {
+                shared.dispatch(alerts::of_cluster(&found.problems, &found.workloads), self.now()).await;
+            }
+            if let Some(own) = &mut own {
+                own.dispatch(alerts::of_machine(&of_machine, &self.process.name), self.now()).await;
+            }
+            self.delivery_failure
+                .send_replace(own.iter().chain(&shared).find_map(Dispatcher::failure).map(str::to_owned));
+            sleep(pause).await;
+        }
+    }
+
+    async fn open(&self, storage: Storage) -> Option<Dispatcher> {
+        Dispatcher::open(self.settings.receiver.clone()?, self.settings.site.clone(), storage).await
+    }
+
+    async fn send_heartbeats(&self, endpoint: &Endpoint) {
+        loop {
+            let sent = if self.store.leads() { Some(endpoint.get().await) } else { None };
+            let pause = if matches!(sent, Some(Ok(()))) { HEARTBEAT_INTERVAL } else { LOOK_INTERVAL };
+            self.heartbeat_failure.send_replace(sent.and_then(Result::err).map(|error| error.to_string()));
+            sleep(pause).await;
+        }
+    }
+
+    fn leading_term(&self) -> Option<u64> {
+        self.store.leads().then(|| self.store.role().borrow().term())
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_nanos(self.clock.wall_nanos())
+    }
+}
+
+impl Examiner for Witness {
+    fn machine(&self) -> BoxFuture<'_, Vec<Problem>> {
+        Box::pin(async {
+            let Monitor { process, store, .. } = &*self.0;
+            let process = process.clone();
+            let now = self.0.now();
+            let mut found = Scope::blocking(move || machine::report(&process, true, now)).await.problems;
+            found.extend(problems::of_store(&store.health().borrow(), Datastore::Embedded));
+            found.extend((!store.has_quorum()).then(|| problems::no_leader(&[])));
+            found
+        })
+    }
+
+    fn cluster(&self) -> BoxFuture<'_, Option<ClusterProblems>> {
+        Box::pin(async { None })
+    }
+}
+
+fn page(of_machine: &[Problem], of_cluster: Option<&ClusterProblems>) -> String {
+    let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+    for problem in of_machine.iter().chain(of_cluster.into_iter().flat_map(|found| &found.problems)) {
+        let severity = if problem.severity == Severity::Error { "error" } else { "warning" };
+        *counts.entry((severity, &problem.reason)).or_default() += 1;
+    }
+    for problem in of_cluster.into_iter().flat_map(|found| &found.workloads.problems) {
+        *counts.entry(("workload", &problem.reason)).or_default() += 1;
+    }
+
+    let mut page = String::new();
+    let mut samples =
+        Samples::new(&mut page, "skiff_problems", "gauge", "Number of problems that `skiff status` reports.");
+    for ((severity, reason), count) in counts {
+        samples.add(&[("reason", reason), ("severity", severity)], count);
+    }
+    page
+}

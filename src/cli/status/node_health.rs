@@ -1,0 +1,72 @@
+//! A node's own problems, which it publishes in an annotation of its Node.
+//!
+//! The condition `HostProblem` has room for only one reason, and servers see neither the disk nor the certificates of an agent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::process::Process;
+use super::report::{MachineRole, NODE_HEALTH, Published};
+use super::{machine, problems};
+use skiff_base::problems::Problems;
+use skiff_base::service::Scope;
+use skiff_client::{Cache, Client};
+use skiff_object::kind::NODE;
+use skiff_object::tree::json;
+use skiff_object::{Status, Tree};
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+pub struct NodeHealth {
+    pub process: Process,
+    pub cache: Arc<Cache>,
+    pub client: Client,
+    pub problems: Problems,
+}
+
+impl NodeHealth {
+    pub fn start(self, scope: &Scope) {
+        scope.supervise_with("node health", self, |health| Box::pin(health.run()));
+    }
+
+    async fn run(&self) {
+        let mut changes = self.problems.subscribe();
+        loop {
+            let published = self.publish().await;
+            let pause = published.map_or(RETRY_PAUSE, |()| LOOK_INTERVAL);
+            let _ = tokio::time::timeout(pause, changes.changed()).await;
+        }
+    }
+
+    async fn publish(&self) -> Result<(), Status> {
+        let name = &self.process.name;
+        let key = NODE.key("", name);
+        let node = self.cache.until(|snap| snap.object(&key).cloned()).await;
+
+        let of_components = self.problems.all().into_iter();
+        let mut problems =
+            Vec::from_iter(of_components.map(|(reason, message)| problems::of_host(name, reason, &message)));
+        if self.process.role == MachineRole::Agent {
+            let process = self.process.clone();
+            let now = self.cache.now();
+            let of_files = Scope::blocking(move || machine::report(&process, true, now)).await.problems;
+            problems.extend(of_files.into_iter().map(|problem| problem.on("node", name)));
+        }
+
+        let published = Some(Published { version: self.process.version.clone(), problems });
+        let text = published.filter(|it| !it.problems.is_empty()).and_then(|it| serde_json::to_string(&it).ok());
+        if node.meta().annotation(NODE_HEALTH) == text.as_deref() {
+            return Ok(());
+        }
+        let value = text.map_or(Tree::Null, Tree::from);
+        let patch = json!({"metadata": {"annotations": {NODE_HEALTH: value}}});
+        self.client.patch_quietly(&NODE, &key, "", &patch).await?;
+
+        // The next look must not compare with the Node from before this write.
+        let is_seen =
+            self.cache.until(|snap| snap.object(&key).filter(|it| it.revision() != node.revision()).map(drop));
+        let _ = tokio::time::timeout(RETRY_PAUSE, is_seen).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,300 @@
+//! Holds the node's lease: reads it, has the guard renew it, and writes it. [`Holder`] decides each step.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::exclusive::Finder;
+use super::guard::{self, Order};
+use super::{gate, guard_link, remains, resets, uptime};
+use skiff_base::backoff::Backoff;
+use skiff_base::problems::Problems;
+use skiff_base::service::Scope;
+use skiff_client::{Cache, Client};
+use skiff_cri::paths::Paths;
+use skiff_failover::fence::Renewal;
+use skiff_failover::lease::{self, Holder, HolderStep, Lease, Pods, RENEW_INTERVAL, State};
+use skiff_object::kind::{NODE, POD};
+use skiff_object::tree::json;
+use skiff_object::view::Pod;
+use skiff_object::{ObjectRef, Reason, Status};
+
+pub const CANNOT_FENCE: &str = "CannotFence";
+/// Two calls in a row may get lost before the lease runs out.
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+const CALL_RETRY: Duration = Duration::from_millis(500);
+const RETRY_WITHOUT_PODS: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
+const GUARD_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
+const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(8);
+
+static IS_STOPPING: LazyLock<watch::Sender<bool>> = LazyLock::new(Default::default);
+/// The lease may be held, by this process or the one before it.
+static MAY_HOLD: LazyLock<watch::Sender<bool>> = LazyLock::new(Default::default);
+
+#[derive(Clone)]
+pub struct Setup {
+    pub node: String,
+    pub data_dir: PathBuf,
+    /// `--kubelet-root-dir`
+    pub kubelet_dir: Option<PathBuf>,
+    /// `--watchdog-device`
+    pub device: Option<PathBuf>,
+    pub cache: Arc<Cache>,
+    pub client: Client,
+    pub problems: Problems,
+}
+
+struct LeaseKeeper {
+    setup: Setup,
+    paths: Paths,
+    /// This is `None` until the node's pods are known.
+    wanted: watch::Receiver<Option<Pods>>,
+    may_have_written: bool,
+    may_guard_pods: bool,
+    is_boot_recorded: bool,
+    guard_failures: u32,
+    /// Until this uptime, the node counts as unable to fence.
+    unable_until: Duration,
+}
+
+/// When the next round is due.
+enum Next {
+    After(Duration),
+    /// When the Node has another lease than this one.
+    Unless(Option<Lease>),
+}
+
+/// Gives the lease back before skiff stops, so that its pods keep running for as long as it takes.
+pub async fn give_back() {
+    set_stopping(true);
+    if timeout(GIVE_BACK_TIMEOUT, MAY_HOLD.subscribe().wait_for(|may_hold| !may_hold)).await.is_err() {
+        tracing::warn!("cannot give the lease of fail-over back, so the pods that may start elsewhere will be killed");
+    }
+}
+
+/// Begins to give the lease back, or to hold it again.
+pub(crate) fn set_stopping(is_stopping: bool) {
+    IS_STOPPING.send_replace(is_stopping);
+}
+
+impl Setup {
+    fn paths(&self) -> Paths {
+        let usual = Paths::of(&self.data_dir);
+        Paths { kubelet: self.kubelet_dir.clone().unwrap_or(usual.kubelet), ..usual }
+    }
+
+    /// Call it before the kubelet starts.
+    pub fn start(self, scope: &Scope) {
+        let paths = self.paths();
+        let may_guard_pods = guard::socket(&paths).exists();
+        gate::install();
+        MAY_HOLD.send_replace(may_guard_pods);
+
+        scope.supervise_with("stable boot", paths.kubelet.join(resets::FILE), |file| {
+            Box::pin(async {
+                sleep(resets::STABLE_AFTER.saturating_sub(uptime())).await;
+                resets::forget(file);
+            })
+        });
+        let (sender, wanted) = watch::channel(None);
+        scope.supervise_with("exclusive pods", (self.clone(), sender), |(setup, sender)| {
+            let paths = setup.paths();
+            let Setup { node, cache, client, .. } = setup;
+            Box::pin(Finder { node, paths, cache, client }.run(sender))
+        });
+        let keeper = LeaseKeeper {
+            setup: self,
+            paths,
+            wanted,
+            may_have_written: true,
+            may_guard_pods,
+            is_boot_recorded: false,
+            guard_failures: 0,
+            unable_until: Duration::ZERO,
+        };
+        scope.supervise_with("fail-over lease", keeper, |keeper| Box::pin(keeper.run()));
+    }
+}
+
+impl LeaseKeeper {
+    async fn run(&mut self) {
+        let mut is_stopping = IS_STOPPING.subscribe();
+        let mut failures = 0_u32;
+        loop {
+            let next = self.round().await;
+            failures = if next.is_ok() { 0 } else { failures.saturating_add(1) };
+            let next = next.unwrap_or_else(|status| {
+                tracing::debug!(%status, "cannot renew the lease of fail-over; retrying");
+                Next::After(if self.may_guard_pods { CALL_RETRY } else { RETRY_WITHOUT_PODS.delay(failures) })
+            });
+            tokio::select! {
+                () = until_due(&self.setup, next) => (),
+                _ = self.wanted.changed() => (),
+                _ = is_stopping.changed() => (),
+            }
+        }
+    }
+
+    async fn round(&mut self) -> Result<Next, Status> {
+        // Unlike other requests, this read would be sent although the link is known to be down.
+        if self.setup.client.is_offline() && !self.may_guard_pods {
+            return Ok(Next::After(RENEW_INTERVAL));
+        }
+
+        let until = uptime() + lease::DURATION;
+        let node = in_time(self.setup.client.get_current(&NODE, "", &self.setup.node)).await?;
+        let lease = Lease::of(&node);
+        let holder = self.knowledge(lease.as_ref()).await?;
+
+        match holder.step(lease.as_ref(), node.revision().0) {
+            HolderStep::Settle(pods) => {
+                return Ok(self
+                    .settle(lease, Renewal { pod_uids: pods.into_keys().collect(), until, is_settled: true })
+                    .await);
+            }
+            HolderStep::Extend { guarded, write } => {
+                MAY_HOLD.send_replace(true);
+                if self.renew(Renewal { pod_uids: guarded.into_keys().collect(), until, is_settled: false }).await {
+                    self.write(&node, &write).await?;
+                }
+            }
+            HolderStep::Write(write) => self.write(&node, &write).await?,
+            HolderStep::Wait(pods) => {
+                gate::renew(&Renewal::none(pods));
+                return Ok(Next::After(RENEW_INTERVAL));
+            }
+        }
+        Ok(Next::After(Duration::ZERO))
+    }
+
+    async fn knowledge(&mut self, lease: Option<&Lease>) -> Result<Holder, Status> {
+        let is_willing = !*IS_STOPPING.borrow() && uptime() >= self.unable_until;
+        let wanted = self.wanted.borrow_and_update().clone().or_else(|| lease.map(|lease| lease.pods.clone()));
+        let is_clean = match lease {
+            Some(Lease { state: State::Fenced, pods, .. }) => self.are_gone(pods).await?,
+            _ => false,
+        };
+        Ok(Holder { wanted: wanted.filter(|_| is_willing), may_have_written: self.may_have_written, is_clean })
+    }
+
+    async fn are_gone(&self, pods: &Pods) -> Result<bool, Status> {
+        for (uid, name) in pods {
+            let (namespace, name) = name.split_once('/').unwrap_or_default();
+            match in_time(self.setup.client.get_current(&POD, namespace, name)).await {
+                Ok(pod) if pod.meta().uid() == uid && !pod.view::<Pod>().is_terminal() => return Ok(false),
+                // A node may read only its own pods.
+                Err(status) if !status.is(Reason::NotFound) && !status.is(Reason::Forbidden) => return Err(status),
+                _ => (),
+            }
+        }
+        let cached = self.setup.cache.snapshot().pods_on_node(&self.setup.node);
+        let is_cache_current = cached.iter().all(|pod| pod.is_terminal() || !pods.contains_key(pod.uid()));
+
+        let paths = self.paths.clone();
+        let pods = pods.clone();
+        Ok(is_cache_current && Scope::blocking(move || pods.keys().all(|uid| remains::is_gone(&paths, uid))).await)
+    }
+
+    async fn settle(&mut self, lease: Option<Lease>, renewal: Renewal) -> Next {
+        if !renewal.pod_uids.is_empty() {
+            let is_renewed = self.renew(renewal).await;
+            return Next::After(if is_renewed { RENEW_INTERVAL } else { Duration::ZERO });
+        }
+
+        gate::renew(&renewal);
+        // If the guard has died, a new one has to stop its watchdog.
+        if self.may_guard_pods {
+            let sent = guard_link::send(
+                &self.setup.data_dir,
+                &Order { renewal, device: self.setup.device.clone(), kubelet_dir: self.paths.kubelet.clone() },
+            )
+            .await;
+            if sent.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+                return Next::After(CALL_RETRY);
+            }
+            // A socket that stays only makes the next start call a guard in vain.
+            let _ = skiff_base::fs::remove_if_exists(&guard::socket(&self.paths));
+            self.may_guard_pods = false;
+        }
+
+        let state = lease.as_ref().map(|lease| lease.state);
+        let is_stopping = *IS_STOPPING.borrow();
+        if is_stopping && std::mem::take(&mut self.is_boot_recorded) {
+            resets::forget(&self.paths.kubelet.join(resets::FILE));
+        }
+        if state.is_none() {
+            self.setup.problems.set(CANNOT_FENCE, None);
+        }
+        MAY_HOLD.send_replace(state == Some(State::Held));
+
+        match state {
+            Some(State::Idle) if !is_stopping => Next::After(self.unable_until.saturating_sub(uptime())),
+            _ => Next::Unless(lease),
+        }
+    }
+
+    /// Returns whether the guard has confirmed the renewal. Otherwise the next round gives the lease back.
+    async fn renew(&mut self, renewal: Renewal) -> bool {
+        let order = Order { renewal, device: self.setup.device.clone(), kubelet_dir: self.paths.kubelet.clone() };
+        let Err(error) = self.instruct_guard(&order).await else {
+            gate::renew(&order.renewal);
+            self.guard_failures = 0;
+            self.setup.problems.set(CANNOT_FENCE, None);
+            return true;
+        };
+
+        // After a pause of this process, only the read is too old.
+        if !order.renewal.is_late(uptime()) {
+            self.guard_failures = self.guard_failures.saturating_add(1);
+            self.unable_until = uptime() + GUARD_RETRY.delay(self.guard_failures);
+            let message =
+                format!("pods that may run only once do not fail over, because the node cannot fence itself: {error}");
+            self.setup.problems.set(CANNOT_FENCE, Some(message));
+        }
+        false
+    }
+
+    async fn instruct_guard(&mut self, order: &Order) -> io::Result<()> {
+        let file = self.paths.kubelet.join(resets::FILE);
+        if uptime() < resets::STABLE_AFTER && !self.is_boot_recorded && !order.renewal.pod_uids.is_empty() {
+            let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+            Scope::blocking(move || resets::admit(&file, boot_id.trim())).await?;
+            self.is_boot_recorded = true;
+        }
+
+        self.may_guard_pods |= !order.renewal.pod_uids.is_empty();
+        guard_link::send(&self.setup.data_dir, order).await
+    }
+
+    async fn write(&mut self, node: &ObjectRef, lease: &Lease) -> Result<(), Status> {
+        let annotations = json!({lease::ANNOTATION: lease.to_annotation()});
+        let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "annotations": annotations}});
+
+        self.may_have_written = true;
+        in_time(self.setup.client.patch_quietly(&NODE, node.key(), "", &patch)).await?;
+        self.may_have_written = false;
+        Ok(())
+    }
+}
+
+async fn until_due(setup: &Setup, next: Next) {
+    match next {
+        Next::After(pause) => sleep(pause).await,
+        Next::Unless(known) => {
+            // The cache may be behind the read.
+            sleep(CALL_RETRY).await;
+            let mut nodes = setup.cache.subscribe(&[&NODE]);
+            while setup.cache.snapshot().object(&NODE.key("", &setup.node)).and_then(Lease::of) == known {
+                nodes.next().await;
+            }
+        }
+    }
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    timeout(CALL_TIMEOUT, call).await.map_err(|_| Status::new(Reason::Timeout, "no server has answered"))?
+}

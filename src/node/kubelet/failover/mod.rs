@@ -1,0 +1,21 @@
+//! The node's side of fail-over: it holds a lease for the pods that may run only once, and ends them without it.
+//!
+//! `holder` renews the lease, `gate` keeps such pods from starting without it, and the process [`guard`] kills them or
+//! lets the machine be reset. See `docs/development/design/failover.md`.
+
+mod exclusive;
+pub(crate) mod gate;
+pub mod guard;
+mod guard_link;
+mod holder;
+mod remains;
+mod resets;
+mod watchdog;
+
+pub(crate) use holder::set_stopping;
+pub use holder::{CANNOT_FENCE, Setup, give_back};
+
+/// The time since the boot, with the time in which the machine has slept. All its processes share this clock.
+fn uptime() -> std::time::Duration {
+    nix::time::ClockId::CLOCK_BOOTTIME.now().expect("Linux has had this clock since 2.6.39").into()
+}
