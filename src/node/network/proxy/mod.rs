@@ -127,7 +127,8 @@ async fn run(
             }
         }
         let earliest = Instant::now() + GATHER;
-        let patience = if is_applied { next_check.saturating_duration_since(Instant::now()) } else { RETRY };
+        let next_due = tables.iter().filter_map(|rules| rules.attempts.next_due()).fold(next_check, Instant::min);
+        let patience = if is_applied { next_due.saturating_duration_since(Instant::now()) } else { RETRY };
         let relevant = |(key, change): (Key, Change)| is_relevant(&name, &key, &change).then_some(key);
         let changed = async {
             while pending.is_empty() {
@@ -178,6 +179,7 @@ struct FamilyRules {
     desired: Ruleset,
     table: Table<Ruleset>,
     cleaner: conntrack::Cleaner,
+    attempts: conntrack::attempts::AttemptCleaner,
 }
 
 impl FamilyRules {
@@ -190,6 +192,7 @@ impl FamilyRules {
             builder: Builder::default(),
             desired,
             cleaner: conntrack::Cleaner::default(),
+            attempts: Default::default(),
         }
     }
 
@@ -225,6 +228,7 @@ impl FamilyRules {
             served.add_dns(ip);
         }
         self.cleaner.clean(served, self.node.family(), conntrack::delete_stale).await;
+        self.attempts.clean(&self.builder.model, self.node.family()).await;
         Ok(())
     }
 }

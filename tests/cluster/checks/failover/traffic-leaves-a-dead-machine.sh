@@ -14,10 +14,12 @@ sleep 8; is "the endpoints without skiff and pings" "n1 n2" "$(endpoints web)"
 lab start $L 2
 
 for _ in 1 2 3 4; do code web.test; done >/dev/null
+address=$(field svc/web .spec.clusterIP)
 cable 2 down
+on 1 curl -sf --parallel --parallel-immediate -m 40 "$address/?[1-10]" >/dev/null 2>&1 & attempts=$!
 is "requests through the ingress" 200200200200 "$(for _ in 1 2 3 4; do code web.test / -m 20; done)"
 is "the dead pod leaves" yes "$(works '[ "$(endpoints web)" = n1 ]')"
-address=$(field svc/web .spec.clusterIP)
+wait $attempts; is "the exit code of the connections that began at the death" 0 $?
 is "requests to the Service" yes "$(works "on 1 curl -sf --fail-early -m 1 '$address/?[1-20]'")"
 is "the last endpoint" n2 "$(endpoints single)"
 is "the status" '.*MachineSilent +node/n2.*' "$(problems)"

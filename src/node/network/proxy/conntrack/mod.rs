@@ -4,6 +4,7 @@
 //! removed endpoint, or to none, forever. Such entries are deleted when a UDP port's endpoints change or the port
 //! goes, so that the next packet hits the rules. TCP clients detect a dead connection and reconnect.
 
+pub mod attempts;
 pub mod sysctl;
 mod wire;
 

@@ -21,10 +21,15 @@ const FAMILY_IPV6: u8 = 10;
 /// Message types: the conntrack subsystem in the high byte, the operation in the low byte.
 const GET: u16 = 1 << 8 | 1;
 const DELETE: u16 = 1 << 8 | 2;
+const TCP: u8 = 6;
 const UDP: u8 = 17;
 
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
+const STATUS: u16 = 3;
+const STATUS_MASK: u16 = 26;
+const STATUS_ANSWERED: u32 = 1 << 1;
+const STATUS_DNAT: u32 = 1 << 5;
 const TUPLE_IP: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
 /// Source and destination, of IPv4 and of IPv6.
@@ -55,7 +60,23 @@ impl Table {
     pub fn udp_flows(&mut self) -> io::Result<Vec<Flow>> {
         self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
         let mut flows = Vec::new();
-        self.receive(|body| flows.extend(flow(body)))?;
+        self.receive(|body| flows.extend(flow_of(UDP, body)))?;
+        Ok(flows)
+    }
+
+    /// The connections whose destination was translated, and that have had no answer.
+    pub fn unanswered_tcp_flows(&mut self) -> io::Result<Vec<Flow>> {
+        let mask = STATUS_DNAT | STATUS_ANSWERED;
+        let filter = [attribute(STATUS, &STATUS_DNAT.to_be_bytes()), attribute(STATUS_MASK, &mask.to_be_bytes())];
+        self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &filter.concat())?;
+
+        // Linux before 5.15 ignores the filter.
+        let mut flows = Vec::new();
+        self.receive(|body| {
+            if status(body).is_some_and(|status| status & mask == STATUS_DNAT) {
+                flows.extend(flow_of(TCP, body));
+            }
+        })?;
         Ok(flows)
     }
 
@@ -123,14 +144,18 @@ fn read_messages(mut rest: &[u8], mut each: impl FnMut(&[u8])) -> Option<io::Res
     }
 }
 
-/// Parses a message's flow, if it is UDP.
-fn flow(body: &[u8]) -> Option<Flow> {
+fn status(body: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(*find(body.get(FAMILY_LEN..)?, STATUS)?.first_chunk()?))
+}
+
+/// Parses a message's flow, if it has the wanted protocol.
+fn flow_of(wanted: u8, body: &[u8]) -> Option<Flow> {
     let attributes = body.get(FAMILY_LEN..)?;
     let tuple = find(attributes, TUPLE_ORIGINAL)?;
     let protocol = *find(find(tuple, TUPLE_PROTOCOL)?, PROTOCOL_NUMBER)?.first()?;
     let to = end(tuple, IP_DESTINATION, PORT_DESTINATION)?;
     let from = end(find(attributes, TUPLE_REPLY)?, IP_SOURCE, PORT_SOURCE)?;
-    (protocol == UDP).then(|| Flow { to, from, tuple: tuple.to_vec() })
+    (protocol == wanted).then(|| Flow { to, from, tuple: tuple.to_vec() })
 }
 
 /// The tuple that identifies a message's entry, if an address of `networks` sends or answers in it.
@@ -207,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_flow_is_read_from_what_the_kernel_sends() {
-        let flow = flow(&message(UDP)).unwrap();
+        let flow = flow_of(UDP, &message(UDP)).unwrap();
         assert_eq!(flow.to, Endpoint { ip: "10.43.0.10".parse().unwrap(), port: 53 });
         assert_eq!(flow.from, Endpoint { ip: "10.42.0.5".parse().unwrap(), port: 5353 });
         assert_eq!(flow.tuple, tuple("10.42.0.9:4000", "10.43.0.10:53", UDP));
@@ -234,8 +259,8 @@ mod tests {
 
     #[test]
     fn other_protocols_and_cut_messages_are_no_flow() {
-        assert_eq!(flow(&message(6)), None);
+        assert_eq!(flow_of(UDP, &message(6)), None);
         let whole = message(UDP);
-        assert!((0..whole.len()).all(|len| flow(&whole[..len]).is_none()));
+        assert!((0..whole.len()).all(|len| flow_of(UDP, &whole[..len]).is_none()));
     }
 }
