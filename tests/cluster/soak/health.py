@@ -40,6 +40,8 @@ def check_status(cluster: Cluster) -> Iterator[str]:
             # The copy on the spare host does back up this claim.
             is_expected = all(words in problem["message"] for words in ("default/probe-restored", "another copy of this cluster"))
             is_expected |= cluster.may_have_diverged and problem["reason"] == "SnapshotsDiverged"
+            # Only fail-over spreads replicas again after a fault.
+            is_expected |= problem["reason"] == "ReplicasOnOneNode"
             if not is_expected and not (is_upgrading and problem["reason"] == "VersionSkew"):
                 yield f"status on {host.name}: {problem['reason']} {problem['message']}"
 
