@@ -1,0 +1,78 @@
+"""The clients and the table of failover.sh.
+
+measure DIR NAME=HOST:PORT...   sends requests until 100 s after DIR/fault has appeared, and prints "NAME SECONDS" for each.
+                                A name without an address stands for the alert in DIR/received.
+sum-up                          reads such lines, and prints the median and the worst for each name.
+"""
+
+import asyncio
+import math
+import statistics
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+
+WINDOW_SECS = 100
+PAUSE_SECS = 0.2
+SLOW_SECS = 1
+
+
+async def succeeds(address: str) -> bool:
+    host, port = address.split(":")
+    reader, writer = await asyncio.open_connection(host, port)
+    try:
+        writer.write(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n")
+        return b" 200 " in await reader.readline()
+    finally:
+        writer.close()
+
+
+async def disturbance(directory: Path, address: str) -> float:
+    """Returns the start of this request if it is disturbed, and otherwise 0."""
+    began = time.time()
+    if not address:
+        return 0 if "MachineDown" in (directory / "received").read_text() else began
+    try:
+        return 0 if await asyncio.wait_for(succeeds(address), SLOW_SECS) else began
+    except OSError:
+        return began
+
+
+async def follow(directory: Path, name: str, address: str) -> None:
+    fault = directory / "fault"
+    requests = []
+    while not fault.exists() or time.time() < fault.stat().st_mtime + WINDOW_SECS:
+        requests.append(asyncio.create_task(disturbance(directory, address)))
+        await asyncio.sleep(PAUSE_SECS)
+
+    secs = max(0, max(await asyncio.gather(*requests)) - fault.stat().st_mtime)
+    print(f"{name} {secs if secs < WINDOW_SECS - SLOW_SECS else math.inf}", flush=True)
+
+
+async def measure(directory: Path, targets: list[str]) -> None:
+    await asyncio.gather(*(follow(directory, *target.split("=")) for target in targets))
+
+
+def sum_up() -> None:
+    results = defaultdict(list)
+    for line in filter(str.strip, sys.stdin):
+        match line.split():
+            case [name, secs]:
+                results[name].append(float(secs))
+            case _:
+                sys.exit(line)
+
+    for name, runs in sorted(results.items()):
+        print(f"{name:<14}median {shown(statistics.median(runs))}   worst {shown(max(runs))}   of {len(runs)}")
+
+
+def shown(secs: float) -> str:
+    return f"{secs:5.1f} s" if secs < math.inf else "  never"
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "measure":
+        asyncio.run(measure(Path(sys.argv[2]), sys.argv[3:]))
+    else:
+        sum_up()

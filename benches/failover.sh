@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# failover.sh BINARY [RUNS] - for how many seconds requests are disturbed when a machine dies, as the median and the worst of 10 runs.
+#
+# Each run has a lab of its own, and takes about two minutes. These variables choose the cases:
+#   SETTINGS   default failover
+#   VICTIMS    leader server agent beside-witness (the leader of two servers with a witness)
+#   FAULTS     power cable
+# A request is disturbed if it fails or takes over a second. The figure is the time from the fault to the start of the last such request.
+# "never" means that the application was still down, or the owner not told, after 100 s.
+here=$(dirname "$(realpath "$0")")
+
+if [ "${1:-}" != --run ]; then
+  [ -x "${1:-}" ] || { sed -n '2,/^here/s/^# \{0,1\}//p' "$0"; exit 2; }
+  SKIFF_BIN=$(realpath "$1")
+  export SKIFF_BIN CHECKS=$here/../tests/cluster/checks PATH=$here/../tools/lab:$PATH
+  set -o pipefail
+  for setting in ${SETTINGS:-default failover}; do
+    for victim in ${VICTIMS:-leader server agent beside-witness}; do
+      for fault in ${FAULTS:-power cable}; do
+        echo "== $setting, $victim, $fault"
+        for _ in $(seq "${2:-10}"); do "$0" --run "$setting" "$victim" "$fault" || exit; done | python3 "$here/failover.py" sum-up || exit
+      done
+    done
+  done
+  exit
+fi
+
+# shellcheck disable=SC1091,SC2034,SC2086,SC2154 # The functions and variables are those of the checks.
+{
+  . "$CHECKS/lib.sh"
+  . "$CHECKS/failover/site.bash"
+  . "$CHECKS/health/receiver.bash"
+  flags=(--servicelb-pool 198.18.0.200 --alert-url "$RECEIVER/hook")
+  [ "$2" = default ] || flags+=(--failover)
+  case $3 in
+  agent) roles='server server witness agent' nodes=3 ;;
+  beside-witness) roles='server server witness' nodes=2 ;;
+  *) roles='server server server' nodes=3 ;;
+  esac
+  machines "$roles" "${flags[@]}"
+  case $3 in agent) lost=4 ;; server) lost=$(($(leader) % 3 + 1)) ;; *) lost=$(leader) ;; esac
+  admin_host=$((lost == 1 ? 2 : 1))
+
+  workload Deployment web 0 "$(spread web)" $nodes; workload Deployment single $lost; workload StatefulSet db $lost
+  k expose deployment web --name outer --type LoadBalancer --port 8080 --target-port 80 >/dev/null
+  k create ingress web --class skiff --rule '/*=web:80' >/dev/null
+  within 60 on 0 curl -sf --fail-early -m 1 198.18.0.200:8080 198.18.0.$admin_host || broken "the application does not answer"
+  [ "$2" = default ] || within 60 has_lease $lost 'Held default/db-0' || broken "no lease"
+  inside=("Service=$(field svc/web .spec.clusterIP):80" "Deployment=$(field svc/single .spec.clusterIP):80" "StatefulSet=$(field svc/db .spec.clusterIP):80")
+
+  # The fault falls anywhere between two heartbeats.
+  pause=$((3 + RANDOM % 10)).$((RANDOM % 10))
+  on $admin_host python3 "$(dirname "$0")/failover.py" measure $D "${inside[@]}" & first=$!
+  on 0 python3 "$(dirname "$0")/failover.py" measure $D LoadBalancer=198.18.0.200:8080 Ingress=198.18.0.$admin_host:80 alert= & second=$!
+  sleep $pause; touch $D/fault
+  if [ "$4" = power ]; then pull_plug $lost; else cable $lost down; fi
+  wait $first && wait $second && right ''
+}
