@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use skiff_object::kind::NODE;
 use skiff_object::node_sync::CURRENT;
 use skiff_object::view::Node;
-use skiff_object::{Call, ObjectRef, Tree};
+use skiff_object::{Body, Call, ObjectRef, Tree};
 
 pub const ANNOTATION: &str = "failover.skiff.io/lease";
 const FIRST_RELEASE: [u32; 2] = [0, 5];
@@ -86,9 +86,15 @@ pub fn is_known_to(node: &Node) -> bool {
     release.split('.').map_while(|part| part.parse::<u32>().ok()).ge(FIRST_RELEASE)
 }
 
-/// Whether the call is the read with which a node renews its lease.
+/// Whether a node keeps its lease with this call. It may go to several servers, since a write names its revision.
 pub fn is_renewal(call: &Call) -> bool {
-    call.options.other.iter().any(|(name, _)| name == CURRENT) && NODE.is(call.target.group_resource().as_str())
+    let is_read = || call.options.other.iter().any(|(name, _)| name == CURRENT);
+    let is_write = || match &call.body {
+        Body::Patch(_, patch) => serde_json::from_slice::<Tree>(patch)
+            .is_ok_and(|patch| patch["metadata"]["annotations"].get(ANNOTATION).is_some()),
+        _ => false,
+    };
+    NODE.is(call.target.group_resource().as_str()) && (is_read() || is_write())
 }
 
 impl Lease {
