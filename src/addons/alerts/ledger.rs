@@ -54,7 +54,7 @@ pub struct Notice {
     pub ended: Option<Timestamp>,
 }
 
-/// What outlives the process. It changes only when a message becomes due, is delivered or fails.
+/// This state outlives the process. It changes only when a message becomes due, is delivered or fails.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ledger {

@@ -27,7 +27,7 @@ use skiff_volume_api::backups::{BackupPhase, MoveSpec};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What becomes of the machine's local volumes.
+/// This is what becomes of the machine's local volumes.
 #[derive(Default)]
 struct Volumes {
     restores: Vec<Request>,

@@ -126,7 +126,7 @@ async fn diagnosis(State(server): State<Arc<StatusServer>>, context: RequestCont
 }
 
 impl StatusServer {
-    /// Also starts the monitor behind alerts and metrics.
+    /// Creates the server, and starts the monitor behind alerts and metrics.
     pub fn start(scope: &Scope, config: &ServerConfig, joining: JoinServer) -> anyhow::Result<Arc<Self>> {
         let monitor = Monitor::new(config, joining.cluster.api.store.clone())?;
         let server = Arc::new(Self::new(config, joining, monitor));

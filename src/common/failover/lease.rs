@@ -47,7 +47,7 @@ pub enum State {
     Fenced,
 }
 
-/// What a node knows when it has read its lease.
+/// This is what a node knows when it has read its lease.
 pub struct Holder {
     /// The pods to hold the lease for. `None` gives the lease back.
     pub wanted: Option<Pods>,
@@ -69,24 +69,24 @@ pub enum HolderStep {
     Wait(Pods),
 }
 
-/// What the leader knows of a node.
+/// This is what the leader knows of a node.
 #[derive(Clone, Copy)]
 pub struct Leader {
     pub is_enabled: bool,
     /// The node runs a version without fail-over, as after a rollback, and has no fenced pod left.
     pub is_abandoned: bool,
     pub is_suspect: bool,
-    /// For how long this leader has seen this very record, by its monotonic clock.
+    /// This leader has seen this very record for this long, by its monotonic clock.
     pub unchanged_for: Duration,
 }
 
-/// Whether the node's kubelet is of a release with fail-over.
+/// Returns whether the node's kubelet is of a release with fail-over.
 pub fn is_known_to(node: &Node) -> bool {
     let Some((_, release)) = node.status.node_info.kubelet_version.split_once("+skiff") else { return false };
     release.split('.').map_while(|part| part.parse::<u32>().ok()).ge(FIRST_RELEASE)
 }
 
-/// Whether a node keeps its lease with this call. It may go to several servers, since a write names its revision.
+/// Returns whether a node keeps its lease with this call. It may go to several servers, since a write names its revision.
 pub fn is_renewal(call: &Call) -> bool {
     let is_read = || call.options.other.iter().any(|(name, _)| name == CURRENT);
     let is_write = || match &call.body {

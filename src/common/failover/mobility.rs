@@ -41,14 +41,14 @@ fn of_owner(pod: &ObjectView<Pod>, storage: Mobility) -> Mobility {
     }
 }
 
-/// Whether it takes the labels of the other nodes to tell if this pod is exclusive.
+/// Returns whether it takes the labels of the other nodes to tell if this pod is exclusive.
 pub fn needs_labels(pod: &ObjectView<Pod>, storage: Mobility) -> bool {
     let has_selector =
         !pod.spec.node_selector.is_empty() || pod.spec.affinity.as_ref().is_some_and(|it| it.node_affinity.is_some());
     has_selector && of_owner(pod, storage) == Mobility::Exclusive
 }
 
-/// What the pod's volumes allow. Returns `None` while a claim is missing or not bound.
+/// Returns what the pod's volumes allow, or `None` while a claim is missing or not bound.
 pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Mobility> {
     let tree = pod.object().tree();
     let inline = tree.items("spec.volumes").iter().map(|volume| of_inline_volume(&tree, volume));
@@ -73,7 +73,7 @@ pub fn volume_key(claim: &ObjectRef) -> Option<Key> {
     Some(claim.text("spec.volumeName")).filter(|name| !name.is_empty()).map(|name| PERSISTENT_VOLUME.key("", name))
 }
 
-/// Whether the pod's successor could go to this other node now, as far as labels and taints tell.
+/// Returns whether the pod's successor could go to this other node now, as far as labels and taints tell.
 pub fn could_move_to(pod: &Pod, node: &ObjectView<Node>) -> bool {
     node.name() != pod.spec.node_name
         && node.is_ready()
@@ -92,7 +92,7 @@ fn waits_for_its_node(pod: &Pod) -> bool {
     first.is_some_and(|toleration| toleration.toleration_seconds.is_none())
 }
 
-/// Whether the node's name comes from the pod's template. A scheduler's binding leaves no managed field.
+/// Returns whether the node's name comes from the pod's template. A scheduler's binding leaves no managed field.
 fn names_its_node(pod: &ObjectView<Pod>) -> bool {
     std::str::from_utf8(&pod.object().bytes()).is_ok_and(|json| json.contains(r#""f:nodeName":{}"#))
 }

@@ -44,7 +44,7 @@ enum Message {
     Written { call: Duration },
 }
 
-/// What a crash of skiff loses.
+/// This is what a crash of skiff loses.
 #[derive(Default)]
 struct Process {
     gate: Fence,
@@ -53,7 +53,7 @@ struct Process {
     next_read: Duration,
 }
 
-/// What a reset loses.
+/// This is what a reset loses.
 #[derive(Default)]
 struct Machine {
     process: Process,

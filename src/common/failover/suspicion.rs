@@ -11,7 +11,7 @@ pub fn is_silent(node: &Node) -> bool {
     node.condition(CONDITION).is_some_and(Condition::is_true)
 }
 
-/// What one server has seen of one machine.
+/// This is what one server has seen of one machine.
 #[derive(Default)]
 pub struct Evidence {
     /// Silence says nothing about a machine that has never answered, as behind a firewall.
@@ -35,7 +35,7 @@ impl Evidence {
         self.has_answered
     }
 
-    /// Whether the next probe should follow at once.
+    /// Returns whether the next probe should follow at once.
     pub fn is_in_doubt(&self) -> bool {
         self.has_answered && (1..MISSES_MIN).contains(&self.misses)
     }

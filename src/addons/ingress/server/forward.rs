@@ -26,9 +26,9 @@ use skiff_base::hex::hex;
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 /// How often a request may be sent to an external name. A few clusters in a row are no loop.
 const PASSES_MAX: usize = 4;
-/// For how long a backend's machine may be silent if another endpoint can take the request. One probe may get lost.
+/// A backend's machine may be silent for this long if another endpoint can take the request. One probe may get lost.
 const SILENCE_BEFORE_RETRY: Duration = Duration::from_millis(2_500);
-/// For how long it may be silent if the request would fail.
+/// The machine may be silent for this long if the request would fail.
 const SILENCE_BEFORE_FAILURE: Duration = Duration::from_secs(10);
 /// A body of this size fits into the window of a backend that does not read.
 const SMALL_BODY_BYTES: u64 = 8 << 10;

@@ -29,7 +29,7 @@ fn cluster(state: State, version: &str, in_use: &[&str]) -> Snapshot {
     Snapshot::of(objects, Timestamp::from_secs(NOW))
 }
 
-/// What a leader writes when it has seen this state for so many seconds.
+/// Returns what a leader writes when it has seen this state for so many seconds.
 fn writes_after(secs: u64, snap: &Snapshot) -> Vec<String> {
     let mut plan = Plan::default();
     plan.failover = Setting::On;

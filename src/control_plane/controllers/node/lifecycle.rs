@@ -113,7 +113,7 @@ fn grace(snap: &Snapshot, node: &ObjectView<Node>, plan: &Plan) -> Duration {
     plan.node_grace.unwrap_or(GRACE).max(needed)
 }
 
-/// Whether the node's `--heartbeat-interval` was raised, as for a metered link.
+/// Returns whether the node's `--heartbeat-interval` was raised, as for a metered link.
 pub fn saves_traffic(snap: &Snapshot, node: &ObjectView<Node>) -> bool {
     lease_duration(snap, node) > GRACE
 }

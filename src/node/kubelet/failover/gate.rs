@@ -35,7 +35,7 @@ pub fn is_open(ctx: &Context, pod: &NodePod) -> bool {
     })
 }
 
-/// As [`is_open`], but does not trust the cache, which may be a copy from before the boot.
+/// Unlike [`is_open`], this does not trust the cache, which may be a copy from before the boot.
 pub fn is_surely_open(pod: &NodePod) -> bool {
     verdict(pod) == Some(true)
 }

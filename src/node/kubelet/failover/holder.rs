@@ -61,10 +61,10 @@ struct LeaseKeeper {
     unable_until: Duration,
 }
 
-/// When the next round is due.
+/// This says when the next round is due.
 enum Next {
     After(Duration),
-    /// When the Node has another lease than this one.
+    /// The round is due when the Node has another lease than this one.
     Unless(Option<Lease>),
 }
 

@@ -63,7 +63,7 @@ impl Survey {
         with_netlink(read).await
     }
 
-    /// Whether `ip` is in one of this machine's local networks, where traffic costs nothing.
+    /// Returns whether `ip` is in one of this machine's local networks, where traffic costs nothing.
     pub fn is_neighbour(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|own| own.has_neighbours && own.network.contains(&ip))
     }

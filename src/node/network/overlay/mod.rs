@@ -109,7 +109,7 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
     start_reporting(scope, api, config, pods, node_ips, None);
 }
 
-/// As [`start`], and publishes the faults of the pod network among the node's `problems`.
+/// Starts the overlay as [`start`] does, and publishes the faults of the pod network among the node's `problems`.
 pub fn start_reporting(
     scope: &Scope,
     api: Api,

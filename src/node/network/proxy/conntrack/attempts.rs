@@ -25,7 +25,7 @@ pub struct AttemptCleaner {
 }
 
 impl AttemptCleaner {
-    /// When [`Self::clean`] has to be called again.
+    /// Returns when [`Self::clean`] has to be called again.
     pub fn next_due(&self) -> Option<Instant> {
         self.removed.values().max().copied()
     }
