@@ -174,10 +174,19 @@ pub async fn start(api: &Api, requests: Vec<Request>) -> Result<Vec<Operation>> 
 }
 
 /// Returns the claims whose operation has failed. Fails if it has to leave some running.
-pub async fn follow(api: &Api, mut running: Vec<Operation>) -> Result<Vec<Named>> {
+pub async fn follow(api: &Api, running: Vec<Operation>) -> Result<Vec<Named>> {
+    follow_each(api, running, |_| Ok(())).await
+}
+
+/// Like [`follow`], and calls `completed` with each claim as soon as its operation has succeeded.
+pub async fn follow_each(
+    api: &Api,
+    mut running: Vec<Operation>,
+    completed: impl FnMut(&Named) -> Result<()>,
+) -> Result<Vec<Named>> {
     let line = StatusLine { is_terminal: std::io::stderr().is_terminal() };
     let ended = tokio::select! {
-        ended = poll(api, &mut running, &line) => ended,
+        ended = poll(api, &mut running, &line, completed) => ended,
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
     };
     line.set("");
@@ -192,7 +201,12 @@ pub async fn follow(api: &Api, mut running: Vec<Operation>) -> Result<Vec<Named>
 }
 
 /// Removes each operation from `running` when it has ended.
-async fn poll(api: &Api, running: &mut Vec<Operation>, line: &StatusLine) -> Result<Vec<Named>> {
+async fn poll(
+    api: &Api,
+    running: &mut Vec<Operation>,
+    line: &StatusLine,
+    mut completed: impl FnMut(&Named) -> Result<()>,
+) -> Result<Vec<Named>> {
     let total = running.len();
     let mut failed = Vec::new();
     let mut outage_start = None;
@@ -227,6 +241,7 @@ async fn poll(api: &Api, running: &mut Vec<Operation>, line: &StatusLine) -> Res
                     continue;
                 }
                 State::Completed(result) => {
+                    completed(&claim)?;
                     line.set("");
                     print(format!("{claim}: {}\n", text::plain(&result)))?;
                     // The restore has succeeded, whether or not its backup can still be described.

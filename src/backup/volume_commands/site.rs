@@ -202,10 +202,7 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     }
 
     // This comes before the restores, which may take hours, because pods wait for it.
-    let stale = match &record.last_changes {
-        Some(last_changes) => stale_directories(&api, inventory.on(&own), last_changes).await?,
-        None => Vec::new(),
-    };
+    let stale = stale_directories(&api, inventory.on(&own).collect(), &mut record, &record_file).await?;
     let in_doubt = inventory.on(&own).filter(|volume| stale.contains(&volume.named()));
     let held_paths = in_doubt.map(|volume| PathBuf::from(&volume.path)).collect();
     if record.uncompared.held_paths != held_paths {
@@ -279,16 +276,29 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
 /// Has the leader compare the directories that volumes have kept with their backups. Returns the claims in doubt.
 async fn stale_directories(
     api: &Api,
-    volumes: impl Iterator<Item = &LocalVolume>,
-    last_changes: &BTreeMap<String, LastChange>,
+    volumes: Vec<&LocalVolume>,
+    record: &mut Record,
+    record_file: &Path,
 ) -> Result<Vec<Named>> {
+    let Some(last_changes) = &record.last_changes else { return Ok(Vec::new()) };
+
     // The first backup of a volume may have followed the snapshot.
-    let kept = volumes.filter(|volume| !volume.missing && !volume.is_ephemeral);
+    let kept = volumes.iter().filter(|volume| !volume.missing && !volume.is_ephemeral);
     let requests = kept.map(|volume| {
         let last_change = last_changes.get(&volume.path).map(|LastChange(nanos)| nanos.to_string());
         Request::restore_if_missing(&volume.named()).with_annotation(EXPECTS_CURRENT, last_change.unwrap_or_default())
     });
-    operation::follow(api, operation::start(api, requests.collect()).await?).await
+    let operations = operation::start(api, requests.collect()).await?;
+
+    // One comparison may wait for long, and must not keep the pods of the other volumes down.
+    let release = |claim: &Named| {
+        let Some(volume) = volumes.iter().find(|volume| volume.named() == *claim) else { return Ok(()) };
+        if record.uncompared.held_paths.remove(Path::new(&volume.path)) {
+            record.write(record_file)?;
+        }
+        Ok(())
+    };
+    operation::follow_each(api, operations, release).await
 }
 
 fn kubeconfig<'a>(flags: &'a SiteFlags, settings: &'a ServerSettings) -> &'a Path {

@@ -59,8 +59,11 @@ async fn execute(ctx: &Context, request: wire::Request, data: Bytes) -> Result<V
     Scope::blocking(move || {
         let _alone = lock;
         if matches!(request.action, Action::Read { position: None, .. }) {
-            uncompared::check(&data_dir, request.path.as_ref())
-                .map_err(|error| Failure::bad_request(format!("{}: {error}", request.path)))?;
+            // A move that retried would block the comparison that ends the hold.
+            uncompared::check(&data_dir, request.path.as_ref()).map_err(|error| {
+                let refused = StatusCode::from_u16(wire::REFUSED).expect("a status");
+                Failure::new(refused, format!("{}: {error}", request.path))
+            })?;
         }
         mirrors.execute(&node, &request, &data).map_err(|error| failure(&error, &request.path))
     })

@@ -19,7 +19,7 @@ said=$(restore --step volumes --kubeconfig $D/kc)
 is "the question" '.*may be older than the backup friday.*' "$said"
 is "failures" 1 "$(grep -c ': failed: ' <<<"$said")"
 lab stop $L 2; lab start $L 2; await "the agent" 'k get --raw /api/v1/nodes/n2/proxy/healthz'
-is "a move" '.*skiff restore --step volumes.*' "$(volume move young --to n2 2>&1)"
+is "a move" '.*skiff restore --step volumes.*status 1' "$(volume move young --to n2 2>&1; echo "status $?")"
 
 must restore --step volumes --kubeconfig $D/kc
 must volume move young --to n2
