@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv6Net};
 use nftables::expr::{
-    CT, Expression, Fib, FibFlag, FibResult, Meta, MetaKey, NamedExpression, Payload, PayloadField, Prefix, Range,
-    SetItem, Verdict,
+    CT, Expression, Fib, FibFlag, FibResult, Meta, MetaKey, NamedExpression, Payload, PayloadBase, PayloadField,
+    PayloadRaw, Prefix, Range, SetItem, Verdict,
 };
 use nftables::stmt::{JumpTarget, Match, Operator, Statement, VerdictMap};
 
@@ -72,6 +72,19 @@ pub(crate) fn hop_limit() -> Expression<'static> {
 /// Returns the first EtherType of a frame, which is that of its VLAN tag if it has one.
 pub(crate) fn ether_type() -> Expression<'static> {
     header("ether", "type")
+}
+
+pub(crate) fn ether_source() -> Expression<'static> {
+    header("ether", "saddr")
+}
+
+/// Matches a neighbour advertisement whose target is in `network`. nft has a name for that field only since 1.0.9.
+pub(crate) fn advertises(network: Ipv6Net) -> Statement<'static> {
+    const TARGET_OFFSET_BITS: u32 = 64;
+    let len = network.prefix_len().into();
+    let start = Payload::PayloadRaw(PayloadRaw { base: PayloadBase::TH, offset: TARGET_OFFSET_BITS, len });
+    let value = network.addr().to_bits().checked_shr(128 - len).unwrap_or(0);
+    is(Expression::Named(NamedExpression::Payload(start)), text(format!("{value:#x}")))
 }
 
 /// Returns the IPv4 address that the sender of an ARP packet claims.

@@ -2,7 +2,8 @@
 //!
 //! They are in a table of the family `bridge`, because only that family sees the port at which a frame has arrived.
 //! A pod that is isolated for egress may send only with its own addresses. Any other pod may route for others, so it is
-//! kept only from the addresses of other pods. A port that the table does not know is not filtered.
+//! kept only from the addresses of other pods. No pod may attract what is sent to another one. A port that the table
+//! does not know is not filtered.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -17,26 +18,36 @@ use nftables::types::{NfChainType, NfFamily, NfHook};
 use super::model::{self, Direction, Model};
 use super::ruleset::LINK_LOCAL;
 use crate::cni::Attachment;
+use crate::netlink::Mac;
 use crate::nft::expr::{
-    address, arp_sender, concat, ether_type, icmpv6_type, is, is_not, meta, named, network, number, set, source, text,
+    address, advertises, arp_sender, concat, ether_source, ether_type, icmpv6_type, is, is_not, meta, named, network,
+    number, set, source, text,
 };
 use crate::nft::{Family, Rules, Table, Transaction};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::view::NetworkPolicy;
 
 const PREROUTING: &str = "prerouting";
+const INPUT: &str = "input";
 /// The chain runs before br_netfilter passes a packet to conntrack and to the policies.
 const PRIORITY: i32 = -300;
 const PORTS: &str = "ports";
 const PINNED: &str = "pinned";
 const OWN_IPV4: &str = "own4";
 const OWN_IPV6: &str = "own6";
+const MACS: &str = "macs";
+const OWN_MACS: &str = "own_macs";
 const ARP: u16 = 0x0806;
 /// These are the EtherTypes of 802.1Q and 802.1ad.
 const VLAN_TAGS: [u16; 2] = [0x8100, 0x88a8];
 /// IPv6 sends these messages from a link-local address, or from none: the multicast listener's report and its end, the
 /// neighbour solicitation and advertisement, and the report of MLDv2.
 const LINK_MESSAGES: [u16; 5] = [131, 132, 135, 136, 143];
+const NEIGHBOUR_ADVERTISEMENT: u16 = 136;
+/// The solicitations of routers and neighbours teach their receiver the sender's MAC address.
+const SOLICITATIONS: [u16; 2] = [133, 135];
+/// Only a router sends router advertisements and redirects.
+const ROUTER_MESSAGES: [u16; 2] = [134, 137];
 
 /// The desired content of the table.
 #[derive(Clone, Debug)]
@@ -44,6 +55,8 @@ pub struct SourceRules {
     table: Arc<str>,
     /// No pod may use an address of these networks, except its own.
     reserved: Vec<IpNet>,
+    /// No pod may tell its neighbours that it has an address of these networks, except its own.
+    pod_networks: Vec<IpNet>,
     content: Content,
 }
 
@@ -60,6 +73,7 @@ pub struct Protected {
     /// These are the addresses of the pods that are isolated for egress.
     isolated: BTreeSet<IpAddr>,
     reserved: Vec<IpNet>,
+    pod_networks: Vec<IpNet>,
 }
 
 impl Protected {
@@ -75,6 +89,7 @@ impl Protected {
         Some(Self {
             isolated: isolated.flat_map(|pod| pod.ips.iter().copied()).collect(),
             reserved: if policies.iter().any(admits_by_source) { cluster_cidrs.to_vec() } else { Vec::new() },
+            pod_networks: cluster_cidrs.to_vec(),
         })
     }
 }
@@ -99,7 +114,7 @@ impl SourceRules {
             // A pod with several interfaces answers through the first that has a route, from any of its addresses.
             content.own.extend(ports.iter().flat_map(|port| ips.iter().map(|ip| (port.clone(), *ip))));
         }
-        Self { table: table.clone(), reserved: protected.reserved, content }
+        Self { table: table.clone(), reserved: protected.reserved, pod_networks: protected.pod_networks, content }
     }
 
     fn rules(&self) -> Vec<Vec<Statement<'static>>> {
@@ -108,6 +123,8 @@ impl SourceRules {
 
         // br_netfilter keeps tagged frames from the policies, and the receiving pod takes VLAN 0 for no VLAN.
         rules.extend(VLAN_TAGS.map(|tag| vec![is(ether_type(), number(tag)), Statement::Drop(None)]));
+        rules.push(mac_rule());
+        rules.extend(self.discovery_rules());
 
         for family in Family::ALL {
             rules.push(vec![is(concat(vec![port(), source(family)]), named(own_set(family))), Statement::Accept(None)]);
@@ -118,7 +135,7 @@ impl SourceRules {
 
         // A pod that claims a neighbour's or the gateway's address in ARP would receive what is sent there.
         rules.push(vec![is(concat(vec![port(), arp_sender()]), named(OWN_IPV4)), Statement::Accept(None)]);
-        for cidr in self.reserved.iter().filter(|cidr| cidr.addr().is_ipv4()) {
+        for cidr in self.pod_networks.iter().filter(|cidr| cidr.addr().is_ipv4()) {
             rules.push(vec![is(arp_sender(), network(*cidr)), Statement::Drop(None)]);
         }
 
@@ -131,6 +148,49 @@ impl SourceRules {
         rules.push(vec![Statement::Drop(None)]);
         rules
     }
+
+    /// Keeps a pod from claiming the IPv6 address of a neighbour or of the gateway.
+    fn discovery_rules(&self) -> Vec<Vec<Statement<'static>>> {
+        let port = || meta(MetaKey::Iifname);
+        let is_advertisement = || is(icmpv6_type(), number(NEIGHBOUR_ADVERTISEMENT));
+        let mut rules = vec![vec![is(icmpv6_type(), set(ROUTER_MESSAGES.map(number))), Statement::Drop(None)]];
+
+        // nft cannot look the target up in a set, so each address has a rule. Linux sends from the target's address.
+        for (name, ip) in self.content.own_ipv6() {
+            let is_port = is(port(), text(name.clone()));
+            let is_from_target = is(source(Family::V6), address(ip.into()));
+            rules.push(vec![
+                is_advertisement(),
+                is_port,
+                is_from_target,
+                advertises(ip.into()),
+                Statement::Accept(None),
+            ]);
+        }
+
+        for cidr in &self.pod_networks {
+            let IpNet::V6(ipv6) = cidr else { continue };
+            rules.push(vec![is_advertisement(), advertises(*ipv6), Statement::Drop(None)]);
+            rules.push(vec![
+                is(icmpv6_type(), set(SOLICITATIONS.map(number))),
+                is(source(Family::V6), network(*cidr)),
+                is_not(concat(vec![port(), source(Family::V6)]), named(OWN_IPV6)),
+                Statement::Drop(None),
+            ]);
+        }
+        rules
+    }
+}
+
+/// The bridge would send a pod's frames to the port that has last used its MAC address.
+fn mac_rule() -> Vec<Statement<'static>> {
+    let sender = concat(vec![meta(MetaKey::Iifname), ether_source()]);
+    vec![is(ether_source(), named(MACS)), is_not(sender, named(OWN_MACS)), Statement::Drop(None)]
+}
+
+/// The plugin derives the MAC address of an interface from one of its IP addresses.
+fn mac_of(ip: IpAddr) -> Expression<'static> {
+    text(Mac::derived_from(&ip.to_string()).to_string())
 }
 
 fn own_set(family: Family) -> &'static str {
@@ -141,8 +201,19 @@ fn own_set(family: Family) -> &'static str {
 }
 
 impl Content {
+    fn own_ipv6(&self) -> impl Iterator<Item = (&String, Ipv6Addr)> {
+        self.own.iter().filter_map(|(port, ip)| match ip {
+            IpAddr::V6(ip) => Some((port, *ip)),
+            IpAddr::V4(_) => None,
+        })
+    }
+
+    fn addresses(&self) -> BTreeSet<IpAddr> {
+        self.own.iter().map(|(_, ip)| *ip).collect()
+    }
+
     /// Returns the name of each set, with its elements that `other` does not have.
-    fn without(&self, other: &Self) -> [(&'static str, Vec<Expression<'static>>); 4] {
+    fn without(&self, other: &Self) -> [(&'static str, Vec<Expression<'static>>); 6] {
         let name = |port: &String| text(port.clone());
         let own = |family| {
             let pairs = self.own.difference(&other.own).filter(|(_, ip)| Family::of(*ip) == family);
@@ -153,6 +224,11 @@ impl Content {
             (PINNED, self.pinned.difference(&other.pinned).map(name).collect()),
             own(Family::V4),
             own(Family::V6),
+            (MACS, self.addresses().difference(&other.addresses()).copied().map(mac_of).collect()),
+            (
+                OWN_MACS,
+                self.own.difference(&other.own).map(|(port, ip)| concat(vec![name(port), mac_of(*ip)])).collect(),
+            ),
         ]
     }
 }
@@ -165,6 +241,8 @@ impl Rules for SourceRules {
         to.add_set(PINNED, &[SetType::Ifname]);
         to.add_set(OWN_IPV4, &[SetType::Ifname, SetType::Ipv4Addr]);
         to.add_set(OWN_IPV6, &[SetType::Ifname, SetType::Ipv6Addr]);
+        to.add_set(MACS, &[SetType::EtherAddr]);
+        to.add_set(OWN_MACS, &[SetType::Ifname, SetType::EtherAddr]);
         for (set, elements) in self.content.without(&Content::default()) {
             to.add_elements(set, elements);
         }
@@ -173,11 +251,18 @@ impl Rules for SourceRules {
         for rule in self.rules() {
             to.add_rule(PREROUTING, rule);
         }
+
+        // Frames for the bridge's own protocols skip that chain, and the bridge learns from them too.
+        to.add_base_chain(INPUT, NfChainType::Filter, NfHook::Input, PRIORITY);
+        to.add_rule(INPUT, mac_rule());
         to
     }
 
     fn difference<'a>(&'a self, old: &'a Self) -> Transaction<'a> {
-        if self.reserved != old.reserved {
+        if self.reserved != old.reserved
+            || self.pod_networks != old.pod_networks
+            || self.content.own_ipv6().ne(old.content.own_ipv6())
+        {
             return self.replacement();
         }
 
@@ -204,7 +289,8 @@ mod tests {
             ports: [(*port).to_owned()].into(),
             ips: vec![ip.parse().unwrap()],
         };
-        let protected = Protected { isolated: [isolated.parse().unwrap()].into(), reserved: Vec::new() };
+        let protected =
+            Protected { isolated: [isolated.parse().unwrap()].into(), reserved: Vec::new(), pod_networks: Vec::new() };
         SourceRules::new(&"t".into(), protected, &sandboxes.iter().map(attach).collect::<Vec<_>>())
     }
 
@@ -216,11 +302,13 @@ mod tests {
             delete element ports { old }
             delete element pinned { old }
             delete element own4 { old . 10.42.0.2 }
+            delete element own_macs { old . MAC }
             add element ports { new }
             add element pinned { new }
             add element own4 { new . 10.42.0.2 }
+            add element own_macs { new . MAC }
         "#]]
-        .assert_eq(&written(&after.difference(&before)));
+        .assert_eq(&written(&after.difference(&before)).replace(&Mac::derived_from("10.42.0.2").to_string(), "MAC"));
         assert!(after.difference(&after).is_empty());
     }
 }
