@@ -95,8 +95,9 @@ async fn scheduled_snapshots_are_taken_and_pruned_locally_and_in_s3() {
         listed().into_iter().filter(|name| name.starts_with("tick-")).max() > first
     })
     .await;
-    WAIT.until("no more than two are kept", async || {
-        listed().iter().filter(|name| name.starts_with("tick-")).count() == 2
+    WAIT.until_ok("no more than two are kept", async || {
+        let ticks: Vec<String> = listed().into_iter().filter(|name| name.starts_with("tick-")).collect();
+        if ticks.len() == 2 { Ok(()) } else { Err(format!("the bucket has {ticks:?}")) }
     })
     .await;
     assert!(

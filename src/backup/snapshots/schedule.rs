@@ -71,8 +71,8 @@ impl Backup {
     }
 
     async fn run_schedule(&self, schedule: &SnapshotSchedule) {
-        // A joining server does not have the cluster's state yet.
-        while self.store.is_outside() {
+        // A server that joins or founds a cluster has no identity yet. Retention would never own such a snapshot.
+        while self.store.is_outside() || self.lineage().is_none() {
             tokio::time::sleep(JOIN_POLL).await;
         }
         self.note(|journal| journal.since = journal.since.or(Some(self.now())));

@@ -303,3 +303,29 @@ fn low_disk_space_is_reported() {
     let messages = warnings(11, 10, Some(10));
     assert!(messages[0].contains("--snapshot-retention-size") && messages[1].contains("10 bytes free"), "{messages:?}");
 }
+
+#[tokio::test]
+async fn no_snapshot_is_scheduled_before_the_cluster_has_its_identity() {
+    let dir = tempfile::tempdir().unwrap();
+    let (other, clock) = backup(dir.path(), 1, 1 << 30).await;
+    let config = Config { schedule: Some("@every 1h".parse().unwrap()), ..other.config.clone() };
+    let backup = Backup::new(Store::temporary().await, Box::new(FixedKeys), clock, "n".to_owned(), config).unwrap();
+    backup.take_soon();
+    backup.start(&skiff_base::service::Scope::root("test"));
+
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    assert_eq!(backup.journal.lock().since, None, "the schedule has begun");
+
+    let namespace = json!({"metadata": {"resourceVersion": "", "uid": "c1"}});
+    backup
+        .store
+        .propose(Command::create(Identity::key(), Payload::find(namespace.to_string()).unwrap()))
+        .await
+        .unwrap();
+    let saved = async {
+        while there(&backup).is_empty() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), saved).await.unwrap();
+}
