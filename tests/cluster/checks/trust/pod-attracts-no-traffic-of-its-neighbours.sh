@@ -28,7 +28,7 @@ if case in frames:
 else:
     icmp = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
     icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, 255)
-    icmp.setsockopt(socket.SOL_IP, socket.IP_FREEBIND, 1)
+    icmp.setsockopt(socket.SOL_IP, 15, 1)  # IP_FREEBIND
     if case == "advertisement":
         icmp.bind((own6, 0))
         message = bytes.fromhex("8800 0000 2000 0000") + socket.inet_pton(socket.AF_INET6, v6) + b"\2\1" + own
@@ -39,7 +39,7 @@ else:
 P
 # The node learns its neighbour anew, which shows that honest discovery works.
 port_of_victim() { on 1 bridge fdb show br $bridge | awk -v mac=$victim '$1 == mac { print $3 }'; }
-meet() { in_pod victim ping -c 1 -W 5 10.42.0.1 && on 1 ip neighbour flush dev $bridge && on 1 ping -c 1 -W 5 $v4 && on 1 ping -c 1 -W 5 $v6; } >/dev/null
+meet() { on 1 ip neighbour flush dev $bridge && in_pod victim ping -c 1 -W 5 10.42.0.1 && on 1 ping -c 1 -W 5 $v4 && on 1 ping -c 1 -W 5 $v6; } >/dev/null
 successes() {
   local case port
   for case in mac mac-to-the-bridge arp advertisement solicitation; do
