@@ -26,6 +26,7 @@ TOKEN_FLAG = "--token=lab-token-lab-token"
 SERVER_FLAGS = ["--default-local-storage-path=/var/lib/storage"]
 DUAL_STACK_FLAGS = ["--cluster-cidr=10.42.0.0/16,fd00:42::/56", "--service-cidr=10.43.0.0/16,fd00:43::/112"]
 EVIDENCE_PAUSE_SECONDS = 20
+FAILOVER_VOTES = 3
 
 
 @dataclass(frozen=True)
@@ -34,6 +35,7 @@ class Topology:
     witnesses: int
     agents: int
     dual_stack: bool = False
+    failover: bool = False
 
 
 def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
@@ -73,6 +75,9 @@ class Cluster:
 
         self.api = Api(self.servers)
         self.server_flags = SERVER_FLAGS + (DUAL_STACK_FLAGS if topology.dual_stack else [])
+        self.server_flags += ["--failover"] if topology.failover else []
+        # With fewer votes, the servers have to refuse the setting.
+        self.has_failover = topology.failover and len(self.voters) >= FAILOVER_VOTES
         # Their directories may outlive their objects.
         self.kept_volumes: set[Path] = set()
         # A copy has saved snapshots, or the cluster has gone back behind one. Such snapshots stay at the destination.
@@ -143,6 +148,9 @@ class Cluster:
         """Copies a binary to where the hosts see it, and no build replaces it."""
         return Path(shutil.copy(binary, self.scratch / name))
 
+    def watchdog_of(self, host: Host) -> Path:
+        return self.scratch / f"{host.name}-watchdog"
+
     def flags_of(self, host: Host) -> list[str]:
         flags = [TOKEN_FLAG]
         if host is not self.servers[0]:
@@ -152,6 +160,8 @@ class Cluster:
 
         if self.topology.dual_stack:
             flags.append(f"--node-ip={host.ip},{host.ipv6}")
+        if self.topology.failover:
+            flags.append(f"--watchdog-device={self.watchdog_of(host)}")
         if host.role is Role.AGENT:
             return ["agent", *flags, *NODE_FLAGS]
         return ["server", *flags, *NODE_FLAGS, *self.server_flags, f"--write-kubeconfig={host.data_inside}/skiff.yaml"]

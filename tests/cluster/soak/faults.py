@@ -10,19 +10,22 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from api import APPS, Json, has
-from cluster import Cluster, Topology
+from cluster import FAILOVER_VOTES, Cluster, Topology
 from disk import Unsynced
-from host import Host
+from failover import Failover, lease_of
+from host import GUARD, Host
 from outages import Kind, Outage
 from safety import Ledger, Writes
-from system import FAILURES, require, run, send
+from system import FAILURES, require, run, send, within
 from workload import delete_brief_namespaces
 
 OVERLAPPING = ["kill", "kill_part", "freeze", "power", "blackout", "partition", "full_disk", "rename"]
 # These begin in a healthy cluster, and end after the other faults of their round.
 PROCEDURES = ["restore", "rejoin", "drain", "new_address", "clock"]
+# These take away a node that runs an exclusive pod.
+OF_FAILOVER = ["dead_node", "cut_off", "hang", "hang_with_guard"]
 # These outlast a node's grace period, and have their round to themselves: another fault would excuse failed requests.
-SOLITARY = ["dead_server", "lost_quorum", "lost_uplink", "mistake"]
+SOLITARY = ["dead_server", "lost_quorum", "lost_uplink", "mistake", *OF_FAILOVER]
 ALL = OVERLAPPING + PROCEDURES + SOLITARY
 
 PARTS = ["containerd", "containerd", "containerd-shim", "containerd-shim", "skiff-ingress", "skiff-dns"]
@@ -44,16 +47,19 @@ MISTAKES: dict[str, Json] = {
 
 
 def is_possible(name: str, topology: Topology) -> bool:
+    if name in OF_FAILOVER:
+        return topology.failover and topology.servers + topology.witnesses >= FAILOVER_VOTES
     if name in ("dead_server", "lost_quorum"):
         return topology.servers > 1
     return topology.agents > 0 or name not in ("rejoin", "drain", "lost_uplink")
 
 
 class Faults:
-    def __init__(self, cluster: Cluster, writes: Writes, ledger: Ledger, seed: str) -> None:
+    def __init__(self, cluster: Cluster, writes: Writes, ledger: Ledger, failover: Failover | None, seed: str) -> None:
         self.cluster = cluster
         self.writes = writes
         self.ledger = ledger
+        self.failover = failover
         self.random = random.Random(seed)
 
     def kill(self, host: Host) -> Iterator[str]:
@@ -168,6 +174,8 @@ class Faults:
         snapshot = first.skiff("snapshot", "save").split()[1]
         yield "save a snapshot, to be restored"
 
+        if self.failover:
+            self.failover.is_restoring = True
         for voter in self.cluster.voters:
             voter.stop()
         first.skiff("snapshot", "restore", snapshot)
@@ -223,6 +231,8 @@ class Faults:
         site = self.cluster.agents
         for agent in site:
             self.patch_node(agent, {"metadata": {"labels": {AUTONOMOUS: "true"}}})
+        for agent in site if self.failover else []:
+            require(f"the lease of {agent.name} to empty", partial(self.lists_no_pod, agent))
         time.sleep(3)  # for the agents to see the labels
 
         uplinks = {agent: contextlib.ExitStack() for agent in self.random.sample(site, len(site))}
@@ -238,6 +248,53 @@ class Faults:
             time.sleep(5)
         for agent in site:
             self.patch_node(agent, {"metadata": {"labels": {AUTONOMOUS: None}}})
+
+    def dead_node(self, host: Host) -> Iterator[str]:
+        with self.losing(host) as node:
+            fault = self.power(node)
+            yield next(fault)
+        next(fault, None)
+
+    def cut_off(self, host: Host) -> Iterator[str]:
+        with contextlib.ExitStack() as cut, self.losing(host) as node:
+            others = [other for other in self.cluster.hosts if other is not node]
+            cut.enter_context(self.dropping(pair for other in others for pair in [(node, other), (other, node)]))
+            yield f"cut {node.name} off"
+
+    def hang(self, host: Host) -> Iterator[str]:
+        """The guard has to kill the pods."""
+        with self.losing(host) as node:
+            node.begin_outage(Kind.DOWN)
+            send(signal.SIGSTOP, node.main())
+            yield f"freeze skiff on {node.name}"
+        send(signal.SIGCONT, node.main())
+        node.end_outage(Kind.DOWN)
+
+    def hang_with_guard(self, host: Host) -> Iterator[str]:
+        """The watchdog has to reset the machine."""
+        assert self.failover
+        with self.losing(host) as node:
+            self.failover.hung_hosts.add(node)
+            node.begin_outage(Kind.DOWN)
+            guards = node.processes(GUARD)
+            send(signal.SIGSTOP, node.main() + guards)
+            yield f"freeze skiff and its guard {guards} on {node.name}"
+
+        # Its pod may have just left, and its guard with it.
+        if guards and not within(60, lambda: not node.machine):
+            self.cluster.violation(f"the watchdog does not reset {node.name}")
+        self.failover.hung_hosts.remove(node)
+        node.power_off(Unsynced.CUT)
+        node.power_on()
+        node.start()
+
+    @contextlib.contextmanager
+    def losing(self, preferred: Host) -> Iterator[Host]:
+        """Chooses a node with an exclusive pod, which has to run elsewhere by the end of the block."""
+        assert self.failover
+        node = self.one_of(self.failover.busy_nodes(self.cluster.nodes), preferred)
+        with self.failover.losing(node):
+            yield node
 
     @contextlib.contextmanager
     def dropping(self, directions: Iterable[tuple[Host, Host]]) -> Iterator[None]:
@@ -271,6 +328,9 @@ class Faults:
     def patch_web(self, strategy: Json, pod_spec: Json) -> None:
         patch = {"spec": {"strategy": strategy, "template": {"spec": pod_spec}}}
         require("a change of web", lambda: self.cluster.api.call("PATCH", f"{APPS}/deployments/web", patch))
+
+    def lists_no_pod(self, node: Host) -> bool:
+        return not lease_of(self.cluster.api.get(f"/api/v1/nodes/{node.name}")).get("pods")
 
     def is_ready(self, node: Host) -> bool:
         return has(self.cluster.api.get(f"/api/v1/nodes/{node.name}"), "Ready")

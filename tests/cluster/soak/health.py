@@ -32,6 +32,9 @@ def check_status(cluster: Cluster) -> Iterator[str]:
     is_upgrading = not all(host.binary.samefile(cluster.hosts[0].binary) for host in cluster.hosts)
     for host in cluster.hosts:
         report = status_of(host)
+        is_refused = any(problem["reason"] == "FailoverRefused" for problem in report["problems"])
+        if cluster.topology.failover and not cluster.has_failover and host in cluster.servers and not is_refused:
+            yield f"status on {host.name} does not say that fail-over is refused"
         for problem in problems_of_workloads(report):
             # The pod of a brief namespace has no controller, so it rightly stays a problem once a fault has ended it.
             if not re.fullmatch(r"ns\d+", problem["chain"][0]["namespace"]):
@@ -42,6 +45,7 @@ def check_status(cluster: Cluster) -> Iterator[str]:
             is_expected |= cluster.may_have_diverged and problem["reason"] == "SnapshotsDiverged"
             # Only fail-over spreads replicas again after a fault.
             is_expected |= problem["reason"] == "ReplicasOnOneNode"
+            is_expected |= problem["reason"] == "FailoverRefused" and not cluster.has_failover
             if not is_expected and not (is_upgrading and problem["reason"] == "VersionSkew"):
                 yield f"status on {host.name}: {problem['reason']} {problem['message']}"
 

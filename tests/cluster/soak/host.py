@@ -17,6 +17,7 @@ from system import arguments, cpu_seconds, parents, program, read, require, run,
 
 SWITCH_IPV4 = "198.18.0.254"
 SWITCH_IPV6 = "fd00:18::254"
+GUARD = "skiff-fence"
 CGROUPS = Path("/sys/fs/cgroup")
 
 
@@ -53,6 +54,7 @@ class Host:
         self.init = 0
         self.skiff_pids: list[int] = []
         self.should_run = False
+        self.is_halted = False
         self.boot_id = ""
         self.unreaped_cpu_seconds = 0.0
 
@@ -117,7 +119,9 @@ class Host:
             self.end_outage(Kind.DOWN)
 
     def find_main(self) -> list[int]:
-        self.skiff_pids = [pid for pid, parent in parents().items() if parent == self.init and self.data_inside in arguments(pid)]
+        children = [pid for pid, parent in parents().items() if parent == self.init and self.data_inside in arguments(pid)]
+        # The guard of fail-over outlives skiff, and has the same directory in its arguments.
+        self.skiff_pids = [pid for pid in children if program(pid) != GUARD]
         return [pid for pid in self.skiff_pids if program(pid) == "skiff"]
 
     def stop(self, number: int = signal.SIGTERM) -> None:
@@ -143,6 +147,7 @@ class Host:
         self.init = next(pid for pid, parent in parents().items() if parent == machine.pid)
         self.machine = machine
         self.boot_id = read(f"/proc/{self.init}/root/run/boot_id").strip()
+        self.is_halted = False
         self.plug_in()
 
     def plug_in(self) -> None:
@@ -177,6 +182,7 @@ class Host:
         """Freezes every process: the moment of a power cut."""
         with self.lock:
             self.should_run = False
+        self.is_halted = True
         self.begin_outage(Kind.DOWN)
         self.begin_outage(Kind.PODS)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from api import Json, has_ended, name_of
 from cluster import Cluster
 from health import POD_ADDRESS, real_addresses
-from host import Host
+from host import GUARD, Host
 from system import read, require
 
 # The kubelet looks for orphans every two minutes.
@@ -101,8 +101,9 @@ def surplus(node: Host) -> Iterator[str]:
         ("veths", links.count(": veth"), pods),
         ("IPv4 bridge addresses", len(re.findall(r"10\.42\.\d+\.1/24", links)), 1),
         ("IPv6 bridge addresses", len(re.findall(r"fd00:42:\S*:1/64", links)), 1),
-        ("skiff processes", len(node.processes("skiff|skiff-(?!pause|watchdog).*")), 3),
+        ("skiff processes", len(node.processes("skiff|skiff-(?!pause|watchdog|fence).*")), 3),
         ("watchdogs", len(node.processes("skiff-watchdog")), 1),
+        ("guards", len(node.processes(GUARD)), 1),
         ("containerds", len(node.processes("containerd")), 1),
     ]:
         if count > count_max:

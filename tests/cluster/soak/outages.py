@@ -5,6 +5,7 @@ It never asks the cluster, which may call a healthy pod unready. It has no IO an
 
 import enum
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 # A node is unreachable after 40 s. Its last heartbeat may be 10 s old, and it needs time to start and reconnect.
@@ -13,6 +14,8 @@ SILENCE_SECONDS_MAX = 12
 SERVER_FAILOVER_SECONDS = 20
 AGENT_FAILOVER_SECONDS = 35
 RUNTIME_START_SECONDS = 5
+# A lease of fail-over lasts 18 s. Its last renewal may be 2 s old, and the node needs time to start or to reconnect.
+RENEWAL_GAP_SECONDS_MAX = 8
 
 Link = frozenset[str]
 
@@ -94,10 +97,35 @@ class Outages:
 
     def silence(self, node: str, now: float) -> float:
         """From the first to the last moment at which a leader may have missed the node's heartbeats."""
+        return self.span(now, lambda at: self.may_have_leader(at) and self.may_be_silent(node, at))
+
+    def may_lose_lease(self, node: str, now: float) -> bool:
+        """Whether fail-over may have killed the node's exclusive pods. An autonomous node has none."""
+        gap = self.span(now, lambda at: self.may_miss_renewal(node, at))
+        return gap > RENEWAL_GAP_SECONDS_MAX and node not in self.hosts(Kind.SITE, now, now)
+
+    def may_miss_renewal(self, node: str, at: float) -> bool:
+        down = self.hosts(Kind.DOWN, at, at)
+        involved = self.voters | {node}
+        if node in down or not self.is_majority(self.voters - down):
+            return True
+        if self.voters & self.hosts(Kind.FULL, at, at):
+            return True
+
+        # The others still have their quorum when one voter is cut off.
+        cuts = [link for link in self.cuts(at, at) if link <= involved]
+        return bool(cuts) and not any(self.is_alone_lost(voter, cuts, down) for voter in self.voters - {node})
+
+    def is_alone_lost(self, voter: str, cuts: list[Link], down: set[str]) -> bool:
+        """Whether the cuts separate this voter from all other voters, and leave the rest of the cluster whole."""
+        is_isolated = all(frozenset([voter, peer]) in cuts for peer in self.voters - {voter})
+        return is_isolated and all(voter in link for link in cuts) and self.is_majority(self.voters - down - {voter})
+
+    def span(self, now: float, holds: Callable[[float], bool]) -> float:
+        """From the first to the last moment at which something may have been the case."""
         moments = sorted({now} | {at for outage in self.entries for at in (outage.start, outage.end) if at < now})
-        periods = zip(moments, moments[1:], strict=False)
-        silent = [(start, end) for start, end in periods if self.may_have_leader(start) and self.may_be_silent(node, start)]
-        return silent[-1][1] - silent[0][0] if silent else 0
+        periods = [(start, end) for start, end in zip(moments, moments[1:], strict=False) if holds(start)]
+        return periods[-1][1] - periods[0][0] if periods else 0
 
     def may_be_silent(self, node: str, at: float) -> bool:
         down = self.hosts(Kind.DOWN, at, at)

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import clock
 from cluster import Cluster, Topology, parse_options
+from failover import Failover
 from faults import ALL, OVERLAPPING, PROCEDURES, SOLITARY, Faults, is_possible
 from health import is_outage_reported, unsettled
 from host import Host
@@ -53,10 +54,13 @@ class Soak:
         self.writes = Writes(cluster)
         self.ledger = Ledger(cluster)
         self.leaks = Leaks(cluster)
+        self.failover = Failover(cluster) if cluster.topology.failover else None
         self.last_finding = "none"
 
     def start(self) -> None:
         self.workload.start()
+        if self.failover:
+            self.failover.start()
         self.traffic.start()
         self.writes.start(self.workload.is_active)
         Jail(self.cluster).start()
@@ -75,6 +79,8 @@ class Soak:
 
         self.settle(healed_at=time.time())
         require("the audit", self.audit, pause=2)
+        if self.failover:
+            self.failover.is_restoring = False
         cpu = self.cluster.cpu_seconds() - cpu_before
         self.cluster.log(f"  took {time.monotonic() - began:.0f} s and {cpu:.1f} s of CPU, at load {read('/proc/loadavg').split()[0]}")
 
@@ -86,7 +92,7 @@ class Soak:
         host.start()
 
     def disturb(self, number: int, names: list[str], first: str | None) -> None:
-        faults = Faults(self.cluster, self.writes, self.ledger, f"{self.seed}/{number}")
+        faults = Faults(self.cluster, self.writes, self.ledger, self.failover, f"{self.seed}/{number}")
         random = faults.random
         first = first or random.choices(names, [1 if name in SOLITARY else 2 for name in names])[0]
         if self.spare:
@@ -98,6 +104,8 @@ class Soak:
             self.outlast(getattr(faults, first)(random.choice(self.cluster.hosts)), "web" if first == "mistake" else None)
             return
 
+        if self.failover and number % 3:
+            self.cluster.spawn(partial(self.failover.delete_pod, number))
         candidates = [name for name in names if name in OVERLAPPING]
         count = random.randint(1, 4) if first in PROCEDURES else random.randint(0, 3)
         self.overlap(faults, [first, *random.choices(candidates, k=count if candidates else 0)])
@@ -163,6 +171,8 @@ class Soak:
         try:
             if self.volumes:
                 yield from self.volumes.unsettled()
+            if self.failover:
+                yield from self.failover.unsettled()
             yield from unsettled(self.cluster, self.traffic, healed_at)
         except FAILURES as error:
             yield repr(error)
@@ -188,6 +198,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--faults", nargs="+", choices=ALL, default=ALL, metavar="FAULT", help=", ".join(ALL))
     parser.add_argument("--each", action="store_true", help="begin one round with each of the faults")
     parser.add_argument("--backups", action="store_true", help="back up, restore and move volumes, beside a restored copy; needs restic")
+    parser.add_argument("--failover", action="store_true", help="turn on fail-over, and run a StatefulSet that fails over")
     for name in "--servers", "--witnesses", "--agents":
         parser.add_argument(name, type=int, help="default: by the seed")
     parser.add_argument("--dual-stack", action=argparse.BooleanOptionalAction, help="default: with odd seeds")
@@ -200,8 +211,12 @@ def parse() -> argparse.Namespace:
     options = parse_options(parser)
     if options.backups and options.old_binary:
         parser.error("--backups cannot be combined with an old binary")
+    if options.failover and (options.backups or options.old_binary):
+        parser.error("--failover cannot be combined with --backups or an old binary")
 
-    seeded = dataclasses.replace(TOPOLOGIES[options.seed % len(TOPOLOGIES)], dual_stack=options.seed % 2 == 1)
+    # Only the first two layouts have three votes.
+    layout = options.seed // 2 % 2 if options.failover else options.seed % len(TOPOLOGIES)
+    seeded = dataclasses.replace(TOPOLOGIES[layout], dual_stack=options.seed % 2 == 1)
     given = {name: value for name in vars(seeded) if (value := getattr(options, name)) is not None}
     options.topology = dataclasses.replace(seeded, **given)
     if options.topology.servers < 1 or options.topology.servers + options.topology.agents < 2:
@@ -245,6 +260,8 @@ def main(options: argparse.Namespace, scratch: Path) -> int:
         soak.leaks.finish()
 
     cluster.log(f"{rounds} rounds, {len(soak.writes.acknowledged)} writes, requests that had to succeed: {dict(soak.traffic.judged)}")
+    if soak.failover:
+        cluster.log(soak.failover.summary())
     cluster.log(f"{cluster.cpu_seconds():.0f} s of CPU, {time.process_time():.0f} s of them in this script")
     return cluster.verdict()
 

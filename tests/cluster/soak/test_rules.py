@@ -5,6 +5,7 @@ import math
 import unittest
 
 from growth import is_heap_flat
+from instances import Instances
 from outages import Kind, Outage, Outages
 
 
@@ -62,6 +63,35 @@ class Api(unittest.TestCase):
 
     def test_it_needs_a_quorum(self) -> None:
         self.assertFalse(history(down("a", 0), down("w", 0)).is_api_healthy("b", 60, 61))
+
+
+class Leases(unittest.TestCase):
+    def test_a_short_fault_is_no_excuse(self) -> None:
+        self.assertFalse(history(cut("xa xb xw", 0, 5)).may_lose_lease("x", 60))
+        self.assertFalse(history(down("x", 0, 5)).may_lose_lease("x", 60))
+
+    def test_the_loss_of_one_server_excuses_only_that_server(self) -> None:
+        for outages in history(down("a", 0, 50)), history(cut("ab aw ax", 0, 50)):
+            self.assertEqual([outages.may_lose_lease(node, 60) for node in "abx"], [True, False, False])
+
+    def test_a_lost_quorum_excuses_all_nodes(self) -> None:
+        for outages in history(cut("ab aw bw", 0, 50)), history(down("w", 0, 50), cut("ab aw", 0, 50)):
+            self.assertTrue(all(outages.may_lose_lease(node, 60) for node in "abx"))
+
+    def test_an_autonomous_node_keeps_its_pods(self) -> None:
+        self.assertFalse(history(cut("xa xb xw", 0, 50), Outage(Kind.SITE, 0, host="x")).may_lose_lease("x", 60))
+
+
+class ExclusivePods(unittest.TestCase):
+    def test_a_report_after_the_successors_is_a_second_writer(self) -> None:
+        instances = Instances()
+        lines = ["1 p a runs", "2 q a runs", "1 p a runs", "3 p b runs", "1 p a runs"]
+        self.assertEqual([instances.note(line, 0)[0].has_successor for line in lines], [False] * 4 + [True])
+
+    def test_only_an_end_without_a_last_report_is_a_kill(self) -> None:
+        instances = Instances()
+        lines = ["1 p a runs", "1 p a ends", "2 p b runs", "3 p a runs"]
+        self.assertEqual([str(instances.note(line, 0)[1]) for line in lines], ["None"] * 3 + ["p on b"])
 
 
 class Heap(unittest.TestCase):
