@@ -55,6 +55,24 @@ struct Memo {
     last_seen_revoked: Option<Duration>,
 }
 
+/// The parts of a Node that this controller writes.
+#[derive(PartialEq)]
+struct Record {
+    lease: Option<Lease>,
+    taints: Vec<Taint>,
+    returned_at: Option<String>,
+}
+
+impl Record {
+    fn of(node: &ObjectView<Node>) -> Self {
+        Self {
+            lease: Lease::of(node.object()),
+            taints: node.spec.taints.clone(),
+            returned_at: node.meta().annotation(spread::RETURNED_AT).map(str::to_owned),
+        }
+    }
+}
+
 /// A value, and when this leader first saw it.
 #[derive(Default)]
 struct Unchanged<T>(Option<(T, Duration)>);
@@ -102,9 +120,12 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 
     let next = leader.step(lease.as_ref(), node.object().revision().0);
     let taints = wanted_taints(&node, next.as_ref(), snap.now());
+    let is_away = is_silent_for_long || state == Some(State::Fenced);
+    let returned_at = returned_at(&node, &taints, is_away, snap.now()).filter(|_| next.is_some());
+    let record = Record { lease: next, taints, returned_at };
     // Pods are deleted only for a record that is stored, and when their successors cannot come back here.
-    if next != lease || taints != node.spec.taints {
-        return write(snap, &node, next.as_ref(), &taints, plan);
+    if record != Record::of(&node) {
+        return write(&node, &record, plan);
     }
 
     release(snap, &node, &fenced_pods, plan);
@@ -133,17 +154,30 @@ fn wanted_taints(node: &Node, lease: Option<&Lease>, now: Timestamp) -> Vec<Tain
     taints
 }
 
-fn write(snap: &Snapshot, node: &ObjectView<Node>, lease: Option<&Lease>, taints: &[Taint], plan: &mut Plan) {
-    let is_back = lease.is_some() && node.spec.taints.iter().any(is_ours) && !taints.iter().any(is_ours);
+/// Only a node that was away for long enough to lose its pods returns. A short suspicion must not lead to an eviction.
+fn returned_at(node: &ObjectView<Node>, taints: &[Taint], is_away: bool, now: Timestamp) -> Option<String> {
+    let known = node.meta().annotation(spread::RETURNED_AT);
+    match (is_away, taints.iter().any(is_ours)) {
+        (true, true) => Some(spread::STILL_AWAY.into()),
+        (_, false) if known == Some(spread::STILL_AWAY) => Some(now.to_string()),
+        _ => known.map(str::to_owned),
+    }
+}
+
+fn write(node: &ObjectView<Node>, record: &Record, plan: &mut Plan) {
+    let lease = record.lease.as_ref();
+    let annotations = [
+        (lease::ANNOTATION, lease.map(Lease::to_annotation)),
+        (spread::RETURNED_AT, record.returned_at.as_deref().map(Tree::from)),
+    ];
     plan.update(node, |object| {
-        object.set("spec.taints", Tree::Array(taints.iter().map(taints::to_tree).collect()));
-        if let Some(lease) = lease {
-            object["metadata"]["annotations"][lease::ANNOTATION] = lease.to_annotation();
-        } else if let Some(Tree::Object(annotations)) = object.at_mut("metadata.annotations") {
-            annotations.remove(lease::ANNOTATION);
-        }
-        if is_back {
-            object["metadata"]["annotations"][spread::RETURNED_AT] = snap.now().into();
+        object.set("spec.taints", Tree::Array(record.taints.iter().map(taints::to_tree).collect()));
+        for (name, value) in annotations {
+            if let Some(value) = value {
+                object["metadata"]["annotations"][name] = value;
+            } else if let Some(Tree::Object(annotations)) = object.at_mut("metadata.annotations") {
+                annotations.remove(name);
+            }
         }
     });
 

@@ -17,7 +17,10 @@ fn cluster(state: State, version: &str, in_use: &[&str]) -> Snapshot {
     let lease = Lease { state, pods: [(objects[0].meta().uid().to_owned(), String::new())].into(), serial: 1 };
     let (key, value) = if state == State::Fenced { (OUT_OF_SERVICE_TAINT, FENCED_VALUE) } else { (SUSPECT_TAINT, "") };
     let node = json!({
-        "metadata": {"name": "n1", "annotations": {lease::ANNOTATION: lease.to_annotation()}},
+        "metadata": {
+            "name": "n1",
+            "annotations": {lease::ANNOTATION: lease.to_annotation(), spread::RETURNED_AT: spread::STILL_AWAY},
+        },
         "spec": {"taints": [{"key": key, "value": value, "effect": "NoSchedule"}]},
         "status": {
             "conditions": [{"type": "MachineSilent", "status": "True"}],
@@ -70,4 +73,30 @@ fn a_node_that_was_rolled_back_is_never_fenced() {
 fn only_the_listed_pods_and_their_disks_are_released() {
     assert_eq!(writes_after(0, &cluster(State::Fenced, "0.5.0", &DISKS)), [format!("in use: {:?}", &DISKS[1..])]);
     assert_eq!(writes_after(0, &cluster(State::Fenced, "0.5.0", &DISKS[1..])), ["delete db"]);
+}
+
+/// Returns whether spreading begins for a node whose machine was silent for so many seconds.
+fn spreads_after_silence(secs: u64) -> bool {
+    let mut node = json!({"metadata": {"name": "n1"}, "spec": {}});
+    let mut plan = Plan::default();
+    plan.failover = Setting::On;
+
+    for (secs, status) in [(0, "True"), (0, "True"), (secs, "True"), (secs, "False")] {
+        node["status"] = json!({"conditions": [{"type": "MachineSilent", "status": status}]});
+        let objects = vec![Object::new(NODE.key("", "n1"), Revision(2), node.to_string().into())];
+        plan.elapsed = Duration::from_secs(1_000 + secs);
+        reconcile(&Snapshot::of(objects, Timestamp::from_secs(NOW)), &NODE.key("", "n1"), &mut plan);
+        for step in std::mem::take(&mut plan.steps) {
+            if let Step::Update { object, .. } = step {
+                node = object;
+            }
+        }
+    }
+    node["metadata"]["annotations"][spread::RETURNED_AT].as_str().and_then(Timestamp::parse).is_some()
+}
+
+#[test]
+fn a_short_silence_leads_to_no_eviction() {
+    assert!(!spreads_after_silence(15));
+    assert!(spreads_after_silence(18));
 }

@@ -24,6 +24,8 @@ pub static CONTROLLER: Controller = Controller {
 
 /// A Node has this annotation from its return until the spreading ends.
 pub(super) const RETURNED_AT: &str = "failover.skiff.io/returned-at";
+/// The annotation has this value from the fail-over of the node's pods until the return.
+pub(super) const STILL_AWAY: &str = "not-yet";
 /// The machine has to stay for this long before it gets a pod, and between two pods.
 const PAUSE: Duration = Duration::from_secs(30);
 /// A budget or an unready pod may stay in the way for ever. `skiff status` goes on naming such a workload.
