@@ -62,6 +62,19 @@ pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Mobility> {
     Some(mobility)
 }
 
+/// Returns whether these two replicas have a volume in common that only one node may mount.
+pub fn share_a_disk(pod: &ObjectView<Pod>, other: &ObjectView<Pod>, find: Lookup<'_>) -> bool {
+    let is_for_many_nodes = |key: &Key| {
+        let claim = find(key)?;
+        let volume = find(&volume_key(&claim)?)?;
+        Some(of_claim(&claim.tree(), &volume.tree()) == Mobility::Replaceable)
+    };
+    let of_other = claim_keys(other);
+    // Replicas have one template, so they have the same inline volumes.
+    pod.spec.volumes.iter().any(|volume| volume.iscsi.is_some())
+        || claim_keys(pod).iter().any(|key| of_other.contains(key) && is_for_many_nodes(key) != Some(true))
+}
+
 /// Ephemeral claims are left out, since the next pod gets new ones.
 pub fn claim_keys(pod: &ObjectView<Pod>) -> Vec<Key> {
     let claims = pod.spec.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
