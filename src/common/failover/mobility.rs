@@ -5,6 +5,11 @@ use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::view::{AUTONOMOUS_LABEL, Node, Pod, Taint, node_matches, untolerated};
 use skiff_object::{Key, ObjectRef, Tree, TreePath};
 
+/// The taints with these prefixes come and go with the state of a node.
+const PASSING_TAINTS: [&str; 3] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "failover.skiff.io/"];
+/// A larger cluster is taken to have another node without a taint, which spares its agents the list of all Nodes.
+const FEW_NODES: usize = 10;
+
 /// The later variants are the more careful ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mobility {
@@ -23,7 +28,7 @@ pub type Lookup<'a> = &'a dyn Fn(&Key) -> Option<ObjectRef>;
 pub fn of_pod(pod: &ObjectView<Pod>, storage: Mobility, nodes: &[ObjectView<Node>]) -> Mobility {
     let is_own = |node: &ObjectView<Node>| node.name() == pod.spec.node_name;
     let is_autonomous = nodes.iter().any(|node| is_own(node) && node.meta().label(AUTONOMOUS_LABEL) == Some("true"));
-    let has_other_place = nodes.iter().any(|node| !is_own(node) && selects(pod, node));
+    let has_other_place = nodes.iter().any(|node| !is_own(node) && selects(pod, node) && !is_reserved(pod, node));
     if is_autonomous || !has_other_place || waits_for_its_node(pod) || names_its_node(pod) {
         return Mobility::Stays;
     }
@@ -41,11 +46,11 @@ fn of_owner(pod: &ObjectView<Pod>, storage: Mobility) -> Mobility {
     }
 }
 
-/// Returns whether it takes the labels of the other nodes to tell if this pod is exclusive.
-pub fn needs_labels(pod: &ObjectView<Pod>, storage: Mobility) -> bool {
+/// Returns whether it takes the labels and taints of the other nodes to tell if this pod is exclusive.
+pub fn needs_whole_nodes(pod: &ObjectView<Pod>, storage: Mobility, node_count: usize) -> bool {
     let has_selector =
         !pod.spec.node_selector.is_empty() || pod.spec.affinity.as_ref().is_some_and(|it| it.node_affinity.is_some());
-    has_selector && of_owner(pod, storage) == Mobility::Exclusive
+    (has_selector || node_count <= FEW_NODES) && of_owner(pod, storage) == Mobility::Exclusive
 }
 
 /// Returns what the pod's volumes allow, or `None` while a claim is missing or not bound.
@@ -96,6 +101,13 @@ pub fn could_move_to(pod: &Pod, node: &ObjectView<Node>) -> bool {
 
 fn selects(pod: &Pod, node: &ObjectView<Node>) -> bool {
     node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
+}
+
+/// Returns whether a lasting taint keeps the pod from this node, as from a server that runs only the control plane.
+fn is_reserved(pod: &Pod, node: &Node) -> bool {
+    let mut lasting = node.spec.taints.clone();
+    lasting.retain(|taint| !PASSING_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix)));
+    untolerated(&lasting, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_some()
 }
 
 /// A toleration without an end is Kubernetes' way to keep a pod on an unreachable node.
@@ -165,7 +177,11 @@ mod tests {
         let owners = json!([{"apiVersion": "v1", "kind": owner, "name": "o", "uid": "o", "controller": true}]);
         let pod = object(POD.key("shop", "p"), &json!({"metadata": {"ownerReferences": owners}, "spec": spec}));
         let pod = ObjectView::new(&pod).unwrap();
-        let nodes = ["a", "b"].map(|name| object(NODE.key("", name), &json!({"metadata": {"labels": {"name": name}}})));
+        let nodes =
+            [("a", ""), ("b", "node.kubernetes.io/unschedulable"), ("c", "CriticalAddonsOnly")].map(|(name, taint)| {
+                let spec = json!({"taints": [{"key": taint, "effect": "NoSchedule"}]});
+                object(NODE.key("", name), &json!({"metadata": {"labels": {"name": name}}, "spec": spec}))
+            });
 
         let storage = of_storage(&pod, &|key| others.iter().find(|object| object.key() == key).cloned())?;
         Some(of_pod(&pod, storage, &nodes.map(|node| ObjectView::new(&node).unwrap())))
@@ -183,6 +199,12 @@ mod tests {
             ("DaemonSet", json!({}), Stays),
             ("Job", json!({}), Stays),
             ("StatefulSet", json!({"nodeSelector": {"name": "a"}}), Stays),
+            ("StatefulSet", json!({"nodeSelector": {"name": "c"}}), Stays),
+            (
+                "StatefulSet",
+                json!({"nodeSelector": {"name": "c"}, "tolerations": [{"key": "CriticalAddonsOnly"}]}),
+                Exclusive,
+            ),
             ("StatefulSet", json!({"tolerations": [{"operator": "Exists"}]}), Stays),
             ("StatefulSet", with_host_path(false), Stays),
             ("StatefulSet", with_host_path(true), Exclusive),

@@ -18,7 +18,7 @@ use skiff_object::view::{Node, Pod};
 
 /// A server's cache announces the pods of all nodes.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Nothing tells an agent that another node has got a label.
+/// Nothing tells an agent that another node has got a label or a taint.
 const LABELS_LIFETIME: Duration = Duration::from_secs(300);
 const LISTED_NODES_MAX: u16 = 500;
 
@@ -41,7 +41,7 @@ struct Found {
     is_provisional: bool,
 }
 
-/// The Nodes with their labels, which an agent's cache has only for its own Node.
+/// The Nodes with their labels and taints, which an agent's cache has only for its own Node.
 #[derive(Clone)]
 struct WholeNodes {
     nodes: Vec<ObjectView<Node>>,
@@ -86,7 +86,9 @@ impl Finder<'_> {
                 None => self.read_storage(pod).await,
             };
             found.storage.extend(storage.map(|storage| (pod.uid().to_owned(), storage)));
-            if found.whole_nodes.is_none() && storage.is_some_and(|storage| mobility::needs_labels(pod, storage)) {
+            let needs_whole_nodes =
+                storage.is_some_and(|storage| mobility::needs_whole_nodes(pod, storage, nodes.len()));
+            if found.whole_nodes.is_none() && needs_whole_nodes {
                 found.whole_nodes = self.complete(&mut nodes, previous.whole_nodes.clone()).await;
                 storage = storage.filter(|_| found.whole_nodes.is_some());
             }
