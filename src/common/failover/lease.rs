@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use skiff_object::kind::NODE;
 use skiff_object::node_sync::CURRENT;
 use skiff_object::view::Node;
-use skiff_object::{Body, Call, ObjectRef, Tree};
+use skiff_object::{Body, Call, ObjectRef, Options, Tree};
 
 pub const ANNOTATION: &str = "failover.skiff.io/lease";
 const FIRST_RELEASE: [u32; 2] = [0, 5];
@@ -84,6 +84,12 @@ pub struct Leader {
 pub fn is_known_to(node: &Node) -> bool {
     let Some((_, release)) = node.status.node_info.kubelet_version.split_once("+skiff") else { return false };
     release.split('.').map_while(|part| part.parse::<u32>().ok()).ge(FIRST_RELEASE)
+}
+
+/// Returns the options of a renewal's read. It needs a server, which leaves out all of the Node but the lease.
+pub fn read_options() -> Options {
+    let other = vec![(CURRENT.into(), "1".into()), ("skiffAnnotation".into(), ANNOTATION.into())];
+    Options { other, ..Options::default() }
 }
 
 /// Returns whether a node keeps its lease with this call. It may go to several servers, since a write names its revision.

@@ -10,7 +10,7 @@ use http::header;
 
 use super::answer::{Answer, warn, write};
 use super::context::RequestContext;
-use super::node_sync::Whole;
+use super::node_sync::{self, Whole};
 use super::pipeline::Api;
 use super::pipeline::resolved_request::{no_such_method, no_such_resource};
 use super::respond::View;
@@ -141,11 +141,15 @@ impl Api {
 
     async fn respond(&self, call: Call, view: View, late_error: Option<Status>) -> Result<Answer, Status> {
         let is_quiet = call.options.other(QUIET).is_some();
+        let annotation = call.options.other(node_sync::ONLY_ANNOTATION).map(str::to_owned);
         let answer = self.run_decided(call).await?;
         late_error.map_or(Ok(()), Err)?;
         audit::reply(&answer.reply, || view.shown(&answer.reply));
         if is_quiet {
             return Ok(extension::Reply::Json(b"{}".into()).into_response());
+        }
+        if let (Some(name), Reply::Object { object, .. }) = (annotation, &answer.reply) {
+            return Ok(extension::Reply::Json(node_sync::with_only_annotation(object, &name)).into_response());
         }
         let mut response = write(view.reply(answer.reply)?);
         warn(response.headers_mut(), &answer.warnings);

@@ -11,7 +11,21 @@ use super::context::RequestContext;
 use super::respond::EncodedResponse;
 use skiff_object::kind::{CONFIG_MAP, NODE, POD, SECRET};
 use skiff_object::node_sync::{DIGEST, Delta, SINCE, SYNC, Synced, differs_for_others};
+use skiff_object::tree::json;
 use skiff_object::{Event, List, ObjectRef, Revision, Status};
+
+/// This parameter names the one annotation that a node wants of an object. Fail-over renews its lease with such reads.
+pub const ONLY_ANNOTATION: &str = "skiffAnnotation";
+
+/// Returns the JSON of the object's name, its revision and the annotation `name`.
+pub fn with_only_annotation(object: &ObjectRef, name: &str) -> Vec<u8> {
+    let mut brief =
+        json!({"metadata": {"name": object.key().name(), "resourceVersion": object.revision().to_string()}});
+    if let Some(value) = object.meta().annotation(name) {
+        brief["metadata"]["annotations"][name] = value.into();
+    }
+    brief.to_string().into_bytes()
+}
 
 /// Which objects a node gets with all their fields.
 pub enum Whole {

@@ -14,14 +14,14 @@ use super::{gate, guard_link, remains, resets, uptime};
 use skiff_base::backoff::Backoff;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, Client};
+use skiff_client::{Cache, Client, target};
 use skiff_cri::paths::Paths;
 use skiff_failover::fence::Renewal;
 use skiff_failover::lease::{self, Holder, HolderStep, Lease, Pods, RENEW_INTERVAL, State};
 use skiff_object::kind::{NODE, POD};
 use skiff_object::tree::json;
 use skiff_object::view::Pod;
-use skiff_object::{ObjectRef, Reason, Status};
+use skiff_object::{Body, ObjectRef, Reason, Reply, Status, Verb};
 
 pub const CANNOT_FENCE: &str = "CannotFence";
 /// Two calls in a row may get lost before the lease runs out.
@@ -146,7 +146,7 @@ impl LeaseKeeper {
         }
 
         let until = uptime() + lease::DURATION;
-        let node = in_time(self.setup.client.get_current(&NODE, "", &self.setup.node)).await?;
+        let node = in_time(self.read_node()).await?;
         let lease = Lease::of(&node);
         let holder = self.knowledge(lease.as_ref()).await?;
 
@@ -169,6 +169,14 @@ impl LeaseKeeper {
             }
         }
         Ok(Next::After(Duration::ZERO))
+    }
+
+    async fn read_node(&self) -> Result<ObjectRef, Status> {
+        let target = target(&NODE, "", &self.setup.node, "");
+        match self.setup.client.send(Verb::Get, target, lease::read_options(), Body::None).await? {
+            Reply::Object { object, .. } => Ok(object),
+            _ => Err(Status::internal("the server has not answered with a Node")),
+        }
     }
 
     async fn knowledge(&mut self, lease: Option<&Lease>) -> Result<Holder, Status> {
