@@ -1,12 +1,14 @@
-"""The clients and the table of failover.sh.
+"""The clients and the table of failover.sh, and the table of failover_cost.sh.
 
 measure DIR NAME=HOST:PORT...   sends requests until 100 s after DIR/fault has appeared, and prints "NAME SECONDS" for each.
                                 A name without an address stands for the alert in DIR/received.
-sum-up                          reads such lines, and prints the median and the worst for each name.
+sum-up                          reads such lines after "SETTING VICTIM FAULT RUN", and prints the median and the worst for each case.
+compare                         reads the samples of failover_cost.sh, and prints the figures with the features off and on.
 """
 
 import asyncio
 import math
+import os
 import statistics
 import sys
 import time
@@ -55,16 +57,44 @@ async def measure(directory: Path, targets: list[str]) -> None:
 
 
 def sum_up() -> None:
-    results = defaultdict(list)
+    cases: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for line in filter(str.strip, sys.stdin):
         match line.split():
-            case [name, secs]:
-                results[name].append(float(secs))
+            case [setting, victim, fault, _, name, secs]:
+                cases[f"{setting}, {victim}, {fault}"][name].append(float(secs))
             case _:
                 sys.exit(line)
 
-    for name, runs in sorted(results.items()):
-        print(f"{name:<14}median {shown(statistics.median(runs))}   worst {shown(max(runs))}   of {len(runs)}")
+    for title, results in sorted(cases.items()):
+        print(f"== {title}")
+        for name, runs in sorted(results.items()):
+            print(f"{name:<14}median {shown(statistics.median(runs))}   worst {shown(max(runs))}   of {len(runs)}")
+
+
+def compare() -> None:
+    rows: dict[str, dict[str, float]] = defaultdict(dict)
+    for line in filter(str.strip, sys.stdin):
+        match line.split():
+            case [("off" | "on") as setting, pods, role, *samples]:
+                for name, figure in idle_figures([float(number) for number in samples]).items():
+                    rows[f"{pods} | {role} | {name}"][setting] = figure
+            case _:
+                sys.exit(line)
+
+    print("| pods | host | figure | off | on | difference |\n" + "| --- " * 6 + "|")
+    for title, row in sorted(rows.items()):
+        print(f"| {title} | {row['off']:.2f} | {row['on']:.2f} | {row['on'] - row['off']:+.2f} |")
+
+
+def idle_figures(samples: list[float]) -> dict[str, float]:
+    began, _, _, ticks_before, bytes_before, ended, pss_kb, anonymous_kb, ticks, traffic_bytes = samples
+    secs = ended - began
+    return {
+        "PSS, MiB": pss_kb / 1024,
+        "anonymous memory, MiB": anonymous_kb / 1024,
+        "CPU, % of a core": (ticks - ticks_before) / os.sysconf("SC_CLK_TCK") / secs * 100,
+        "traffic, kB a minute": (traffic_bytes - bytes_before) / 1000 / secs * 60,
+    }
 
 
 def shown(secs: float) -> str:
@@ -74,5 +104,7 @@ def shown(secs: float) -> str:
 if __name__ == "__main__":
     if sys.argv[1] == "measure":
         asyncio.run(measure(Path(sys.argv[2]), sys.argv[3:]))
+    elif sys.argv[1] == "compare":
+        compare()
     else:
         sum_up()

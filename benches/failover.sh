@@ -5,23 +5,46 @@
 #   SETTINGS   default failover
 #   VICTIMS    leader server agent beside-witness (the leader of two servers with a witness)
 #   FAULTS     power cable
+# JOBS is the number of labs that run at once (1). Each lab adds load, which may lengthen the times of the others.
+# RESULTS names the file that gets the figures of each run. Runs that the file already has are skipped, so the command can be resumed.
 # A request is disturbed if it fails or takes over a second. The figure is the time from the fault to the start of the last such request.
 # "never" means that the application was still down, or the owner not told, after 100 s.
 here=$(dirname "$(realpath "$0")")
 
+# one RESULTS SETTING VICTIM FAULT RUN
+one() {
+  local lines
+  ! grep -q "^${*:2} " "$1" || return 0
+  if ! lines=$("$0" --run "$2" "$3" "$4" </dev/null); then
+    echo "${*:2}: ${lines##*$'\n'}" >&2
+    return 1
+  fi
+  # One write, so that an interrupted run leaves nothing.
+  lines=$(sed -n "s/^./${*:2} &/p" <<<"$lines")
+  cat <<<"$lines" >>"$1"
+  echo "${*:2}: done" >&2
+}
+
 if [ "${1:-}" != --run ]; then
-  [ -x "${1:-}" ] || { sed -n '2,/^here/s/^# \{0,1\}//p' "$0"; exit 2; }
+  [[ -x ${1:-} && ${2:-10}${JOBS:-1} =~ ^[0-9]+$ ]] || { sed -n '2,/^here/s/^# \{0,1\}//p' "$0"; exit 2; }
   SKIFF_BIN=$(realpath "$1")
   export SKIFF_BIN CHECKS=$here/../tests/cluster/checks PATH=$here/../tools/lab:$PATH
-  set -o pipefail
-  for setting in ${SETTINGS:-default failover}; do
-    for victim in ${VICTIMS:-leader server agent beside-witness}; do
-      for fault in ${FAULTS:-power cable}; do
-        echo "== $setting, $victim, $fault"
-        for _ in $(seq "${2:-10}"); do "$0" --run "$setting" "$victim" "$fault" || exit; done | python3 "$here/failover.py" sum-up || exit
+  export -f one
+  results=${RESULTS:-$(mktemp /var/tmp/failover-results-XXXXXX)}
+  : >>"$results" || exit
+  echo "the results of each run go to $results" >&2
+
+  # All cases advance together, so that an unfinished file already has some runs of each.
+  for run in $(seq "${2:-10}"); do
+    for setting in ${SETTINGS:-default failover}; do
+      for victim in ${VICTIMS:-leader server agent beside-witness}; do
+        for fault in ${FAULTS:-power cable}; do echo "$setting $victim $fault $run"; done
       done
     done
-  done
+  done | xargs -r -L 1 -P "${JOBS:-1}" bash -c 'one "$@"' "$0" "$results"
+  status=$?
+  python3 "$here/failover.py" sum-up <"$results" || exit
+  [ $status = 0 ] || { echo "some runs are missing: repeat the command with RESULTS=$results" >&2; exit 1; }
   exit
 fi
 
