@@ -38,6 +38,8 @@ pub struct Dispatcher {
     start: Instant,
     failures: u32,
     attempted_at: Option<Instant>,
+    /// When the receiver has last got all open alerts.
+    repeated_at: Option<Instant>,
 }
 
 /// The key of the ConfigMap of [`Storage::Shared`].
@@ -74,6 +76,7 @@ impl Dispatcher {
             start: Instant::now(),
             failures: 0,
             attempted_at: None,
+            repeated_at: None,
         })
     }
 
@@ -95,7 +98,9 @@ impl Dispatcher {
 
     async fn deliver(&mut self) {
         let pause = self.attempted_at.map_or(Duration::MAX, |at| at.elapsed());
-        let notices = self.ledger.due(self.receiver.format == Format::Alertmanager && pause >= REPEAT_INTERVAL);
+        let is_stale = self.repeated_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
+        let repeats_open = self.receiver.format == Format::Alertmanager && is_stale;
+        let notices = self.ledger.due(repeats_open);
         if notices.is_empty() || (self.failures > 0 && pause < RETRY.delay(self.failures)) {
             return;
         }
@@ -104,6 +109,9 @@ impl Dispatcher {
         match self.receiver.send(&notices).await {
             Ok(()) => {
                 self.failures = 0;
+                if repeats_open {
+                    self.repeated_at = self.attempted_at;
+                }
                 self.ledger.note_delivery();
             }
             Err(error) => {

@@ -13,6 +13,7 @@ use http_body_util::Full;
 use crate::format::Message;
 use skiff_base::escape;
 use skiff_base::service::Scope;
+use skiff_object::Timestamp;
 use skiff_security::tls;
 use skiff_transport::{Connector, http1};
 
@@ -51,10 +52,11 @@ impl Endpoint {
     }
 
     pub async fn get(&self) -> io::Result<()> {
-        self.send(Request::get(self.target.clone()), Bytes::new()).await
+        self.send(Request::get(self.target.clone()), Bytes::new()).await.map(drop)
     }
 
-    pub(crate) async fn post(&self, message: Message) -> io::Result<()> {
+    /// Returns the receiver's time, if its answer has one.
+    pub(crate) async fn post(&self, message: Message) -> io::Result<Option<Timestamp>> {
         let request = Request::post(self.target.clone());
         let request = message.headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         self.send(request, message.body.into()).await
@@ -68,13 +70,13 @@ impl Endpoint {
         self.target.path()
     }
 
-    async fn send(&self, request: request::Builder, body: Bytes) -> io::Result<()> {
+    async fn send(&self, request: request::Builder, body: Bytes) -> io::Result<Option<Timestamp>> {
         let sent = tokio::time::timeout(TIMEOUT, Box::pin(self.exchange(request, body))).await;
         let sent = sent.unwrap_or_else(|_| Err(io::Error::other(format!("no answer within {TIMEOUT:?}"))));
         sent.map_err(|error| io::Error::other(format!("{}: {error}", self.authority)))
     }
 
-    async fn exchange(&self, mut request: request::Builder, body: Bytes) -> io::Result<()> {
+    async fn exchange(&self, mut request: request::Builder, body: Bytes) -> io::Result<Option<Timestamp>> {
         request = request.header(header::HOST, self.authority.as_str()).header(header::USER_AGENT, "skiff");
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
@@ -91,8 +93,11 @@ impl Endpoint {
         let mut sender = http1::client(&Scope::root("alerts"), connection).await.map_err(io::Error::other)?;
 
         // The body of an error may repeat the URL.
-        let status = sender.send_request(request).await.map_err(io::Error::other)?.status();
-        if status.is_success() { Ok(()) } else { Err(io::Error::other(format!("it answers {status}"))) }
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        if !response.status().is_success() {
+            return Err(io::Error::other(format!("it answers {}", response.status())));
+        }
+        Ok(response.headers().get(header::DATE).and_then(|date| Timestamp::parse_rfc1123(date.to_str().ok()?)))
     }
 }
 

@@ -17,6 +17,8 @@ const ENDED_AFTER: Duration = Duration::from_secs(30);
 const RELAPSES_MAX: u32 = 3;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 const ENTRIES_MAX: usize = 200;
+/// Tenants can cause any number of warnings about workloads, which must leave room for other warnings.
+const WARNINGS_OF_REASON_MAX: usize = 150;
 const TEXT_BYTES_MAX: usize = 800;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,10 +40,15 @@ pub enum Severity {
 /// The problems that exist now. Of several with one reason, subject and severity, the first counts.
 pub struct Observation {
     pub alerts: Vec<Alert>,
-    /// Otherwise the absence of a problem does not show its end.
-    pub is_complete: bool,
-    /// Nothing is known about these subjects now.
-    pub silent_subjects: Vec<String>,
+    pub unknown: Vec<Unknown>,
+}
+
+/// Problems that could not be examined, so their absence does not show their end.
+pub enum Unknown {
+    Reason(&'static str),
+    Subject(String),
+    /// All subjects of this kind, such as `claim`.
+    Kind(&'static str),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,14 +94,12 @@ pub struct Now {
 
 impl Ledger {
     pub fn observe(&mut self, timers: &mut Timers, observation: Observation, site: &str, now: Now) {
-        let alerts: BTreeMap<String, Alert> = observation.alerts.into_iter().rev().map(|it| (it.key(), it)).collect();
+        let alerts: BTreeMap<String, &Alert> = observation.alerts.iter().rev().map(|it| (it.key(), it)).collect();
         timers.present.retain(|key, _| alerts.contains_key(key));
         timers.absent.retain(|key, _| !alerts.contains_key(key) && self.entries.contains_key(key));
 
         self.entries.retain(|key, entry| {
-            if alerts.contains_key(key)
-                || !observation.is_complete
-                || observation.silent_subjects.contains(&entry.notice.alert.subject)
+            if alerts.contains_key(key) || (entry.notice.ended.is_none() && observation.is_unknown(&entry.notice.alert))
             {
                 return true;
             }
@@ -128,6 +133,14 @@ impl Ledger {
     }
 
     fn open(&mut self, key: String, notice: Notice) {
+        let alike = self
+            .entries
+            .values()
+            .filter(|it| it.notice.ended.is_none() && it.notice.alert.reason == notice.alert.reason);
+        if notice.alert.severity == Severity::Warning && alike.count() >= WARNINGS_OF_REASON_MAX {
+            return;
+        }
+
         let relapses = self.entries.remove(&key).map_or(0, |entry| entry.relapses.saturating_add(1));
         if self.entries.len() >= ENTRIES_MAX {
             // What has ended gives way, and so does a warning to an error. Otherwise the new problem waits for room.
@@ -144,15 +157,25 @@ impl Ledger {
     }
 }
 
+impl Observation {
+    pub fn is_unknown(&self, alert: &Alert) -> bool {
+        self.unknown.iter().any(|unknown| match unknown {
+            Unknown::Reason(reason) => alert.reason == *reason,
+            Unknown::Subject(subject) => alert.subject == *subject,
+            Unknown::Kind(kind) => alert.subject.split('/').next() == Some(kind),
+        })
+    }
+}
+
 impl Alert {
     fn key(&self) -> String {
         format!("{:?} {} {}", self.severity, self.reason, self.subject)
     }
 
     /// A line break could pass for the start of another problem.
-    fn bounded(self) -> Self {
+    fn bounded(&self) -> Self {
         let line = |text: &str| abbreviate(text, TEXT_BYTES_MAX).replace(char::is_control, " ");
-        Self { message: line(&self.message), remedy: line(&self.remedy), ..self }
+        Self { message: line(&self.message), remedy: line(&self.remedy), ..self.clone() }
     }
 }
 
@@ -183,7 +206,7 @@ mod tests {
             let alerts = Vec::from_iter("xX".contains(letter).then(|| alert("a", Severity::Error)));
             ledger.observe(
                 &mut timers,
-                Observation { alerts, silent_subjects: Vec::new(), is_complete: letter != '?' },
+                Observation { alerts, unknown: Vec::from_iter((letter == '?').then_some(Unknown::Reason("R"))) },
                 "site",
                 at(10 * step),
             );
@@ -214,21 +237,30 @@ mod tests {
         assert_eq!(messages(&format!("XXXXX{}|.", "_".repeat(1_000))), "E");
     }
 
-    #[test]
-    fn a_flood_of_warnings_keeps_no_error_out() {
+    /// Returns what is due after `late` has joined 500 warnings, which have so many different reasons.
+    fn due_in_a_flood(reasons: u32, late: &Alert) -> Vec<Notice> {
         let mut ledger = Ledger::default();
         let mut timers = Timers::default();
+        let warning = |number: u32| Alert {
+            reason: (number % reasons).to_string(),
+            ..alert(&number.to_string(), Severity::Warning)
+        };
         for secs in [0, 30, 60] {
-            let mut alerts: Vec<Alert> = (0..500).map(|number| alert(&number.to_string(), Severity::Warning)).collect();
-            alerts.extend((secs > 0).then(|| alert("node", Severity::Error)));
-            ledger.observe(
-                &mut timers,
-                Observation { alerts, silent_subjects: Vec::new(), is_complete: true },
-                "site",
-                at(secs),
-            );
+            let mut alerts: Vec<Alert> = (0..500).map(warning).collect();
+            alerts.extend((secs > 0).then(|| late.clone()));
+            ledger.observe(&mut timers, Observation { alerts, unknown: Vec::new() }, "site", at(secs));
         }
-        let due = ledger.due(false);
+        ledger.due(false)
+    }
+
+    #[test]
+    fn a_flood_of_warnings_keeps_no_error_out() {
+        let due = due_in_a_flood(10, &alert("node", Severity::Error));
         assert_eq!((due.len(), due[0].alert.subject.as_str()), (ENTRIES_MAX, "node"));
+    }
+
+    #[test]
+    fn a_flood_of_one_warning_keeps_no_other_warning_out() {
+        assert!(due_in_a_flood(1, &alert("disk", Severity::Warning)).iter().any(|it| it.alert.subject == "disk"));
     }
 }

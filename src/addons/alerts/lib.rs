@@ -7,16 +7,20 @@ mod dispatcher;
 mod endpoint;
 mod format;
 mod ledger;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 
 pub use dispatcher::{Dispatcher, Storage, failure_in, shared_key};
 pub use endpoint::Endpoint;
 pub use format::Format;
-pub use ledger::{Alert, Observation, Severity};
+pub use ledger::{Alert, Observation, Severity, Unknown};
 
 use ledger::Notice;
 use skiff_object::Timestamp;
+
+const CLOCK_SKEW_MAX_SECS: i64 = 5;
 
 #[derive(Clone)]
 pub struct Settings {
@@ -48,6 +52,17 @@ impl Receiver {
     }
 
     async fn send(&self, notices: &[Notice]) -> io::Result<()> {
-        self.endpoint.post(self.format.render(notices)).await
+        let their_time = self.endpoint.post(self.format.render(notices)).await?;
+
+        // If the site's clock is ahead, Alertmanager goes on firing until its own clock reaches the end.
+        let Some(their_time) = their_time.filter(|_| self.format == Format::Alertmanager) else { return Ok(()) };
+        let early = notices
+            .iter()
+            .filter(|notice| notice.ended.is_some_and(|ended| ended.secs_since(their_time) > CLOCK_SKEW_MAX_SECS));
+        let corrected = Vec::from_iter(early.map(|notice| Notice { ended: Some(their_time), ..notice.clone() }));
+        if !corrected.is_empty() {
+            self.endpoint.post(self.format.render(&corrected)).await?;
+        }
+        Ok(())
     }
 }

@@ -5,16 +5,21 @@
 use super::failover::{CROWDED, NOT_FAILED_OVER};
 use super::redact::redact;
 use super::report::{Problem, Severity};
-use skiff_alerts::{Alert, Observation};
+use skiff_alerts::{Alert, Observation, Unknown};
 use skiff_diagnosis::Diagnosis;
 use skiff_failover::suspicion;
 
 pub const NOT_DELIVERED: &str = "AlertsNotDelivered";
 pub const NOT_EXAMINED: &str = "NotExamined";
+const OF_WORKLOAD: &str = "WorkloadProblem";
+const OF_MACHINE: &str = "MachineDown";
 /// These are views of one event, and become one alert. The first has the best words.
 const MACHINE_DOWN: [&str; 3] = [suspicion::CONDITION, "NodeNotReady", "ServerDown"];
 /// These follow from a machine that is down.
 const CONSEQUENCES: [&str; 2] = ["NoFaultTolerance", NOT_FAILED_OVER];
+/// Beside the problems of claims, these come from the examinations that can run out of time.
+const OF_OBJECTS: [&str; 6] =
+    ["ClocksDiffer", "NodesFull", "NoPodNetwork", "PodsEvicted", "ResticMissing", "ServiceMisallocated"];
 /// Only `skiff status` mentions these.
 const UNSENT: [&str; 3] = [CROWDED, NOT_DELIVERED, NOT_EXAMINED];
 
@@ -25,7 +30,7 @@ pub fn of_machine(problems: &[Problem], name: &str) -> Observation {
         let subject = format!("server/{name}/{}", problem.subject).trim_end_matches('/').to_owned();
         Alert { subject, ..alert(&problem.clone().on("server", name)) }
     });
-    Observation { alerts: alerts.collect(), is_complete: true, silent_subjects: Vec::new() }
+    Observation { alerts: alerts.collect(), unknown: Vec::new() }
 }
 
 pub fn of_cluster(problems: &[Problem], workloads: &Diagnosis) -> Observation {
@@ -36,20 +41,33 @@ pub fn of_cluster(problems: &[Problem], workloads: &Diagnosis) -> Observation {
     let left_out = [&MACHINE_DOWN[..], &UNSENT, consequences].concat();
     alerts.extend(problems.iter().filter(|problem| !left_out.contains(&problem.reason.as_str())).map(alert));
 
-    let is_of_node = |problem: &&skiff_diagnosis::Problem| problem.chain.last().is_some_and(|link| link.kind == "Node");
-    alerts.extend(workloads.problems.iter().filter(|problem| !is_of_node(problem)).filter_map(of_workload));
+    let mut unknown = Vec::new();
+    for problem in &workloads.problems {
+        let Some(alert) = of_workload(problem) else { continue };
+        // The node has its own alert, and hides whatever else is wrong with the workload.
+        if problem.chain.last().is_some_and(|link| link.kind == "Node") {
+            unknown.push(Unknown::Subject(alert.subject));
+        } else {
+            alerts.push(alert);
+        }
+    }
 
     let silent = problems.iter().filter(|problem| MACHINE_DOWN.contains(&problem.reason.as_str()));
-    Observation {
-        alerts,
-        is_complete: !workloads.incomplete && problems.iter().all(|problem| problem.reason != NOT_EXAMINED),
-        silent_subjects: silent.map(|problem| problem.subject.clone()).collect(),
+    unknown.extend(silent.map(|problem| Unknown::Subject(problem.subject.clone())));
+    if workloads.incomplete || workloads.more > 0 {
+        unknown.push(Unknown::Reason(OF_WORKLOAD));
     }
+    // Servers and nodes are always examined, so the objects of a tenant cannot keep a machine's alert open.
+    if problems.iter().any(|problem| problem.reason == NOT_EXAMINED) {
+        unknown.push(Unknown::Kind("claim"));
+        unknown.extend(OF_OBJECTS.map(Unknown::Reason));
+    }
+    Observation { alerts, unknown }
 }
 
 fn machine_down(problem: &Problem) -> Alert {
     let name = problem.subject.split_once('/').unwrap_or_default().1;
-    Alert { reason: "MachineDown".into(), subject: format!("machine/{name}"), ..alert(problem) }
+    Alert { reason: OF_MACHINE.into(), subject: format!("machine/{name}"), ..alert(problem) }
 }
 
 fn alert(problem: &Problem) -> Alert {
@@ -71,7 +89,7 @@ fn of_workload(problem: &skiff_diagnosis::Problem) -> Option<Alert> {
         object.identity().chars().filter(|it| it.is_ascii_alphanumeric() || " /.-".contains(*it)).collect();
     let namespace = if object.namespace.is_empty() { String::new() } else { format!(" -n {}", object.namespace) };
     Some(Alert {
-        reason: "WorkloadProblem".into(),
+        reason: OF_WORKLOAD.into(),
         subject: identity.replace(' ', "/"),
         severity: Severity::Warning,
         message: format!("{identity} has the problem {}", problem.reason),
@@ -103,6 +121,23 @@ mod tests {
         let alerts = of_cluster(&problems, &diagnosis(&["StatefulSet", "Pod", "Node"])).alerts;
         let identities = Vec::from_iter(alerts.iter().map(|alert| (alert.reason.as_str(), alert.subject.as_str())));
         assert_eq!(identities, [("MachineDown", "machine/n2"); 2]);
+    }
+
+    #[test]
+    fn what_was_not_examined_keeps_only_its_own_alerts_open() {
+        let workload = of_workload(&diagnosis(&["StatefulSet", "Pod"]).problems[0]).unwrap();
+        let machine = machine_down(&Problem::error("NodeNotReady", "", "").about("node", "n2"));
+        let backup = alert(&Problem::error("BackupFailed", "", "").about("claim", "shop/db"));
+        let stay_open = |problems: &[Problem], workloads: &Diagnosis| {
+            let observation = of_cluster(problems, workloads);
+            [&machine, &workload, &backup].map(|alert| observation.is_unknown(alert))
+        };
+
+        assert_eq!(stay_open(&[], &Diagnosis::default()), [false, false, false]);
+        assert_eq!(stay_open(&[], &Diagnosis { incomplete: true, ..Diagnosis::default() }), [false, true, false]);
+        assert_eq!(stay_open(&[], &Diagnosis { more: 1, ..Diagnosis::default() }), [false, true, false]);
+        assert_eq!(stay_open(&[], &diagnosis(&["StatefulSet", "Pod", "Node"])), [false, true, false]);
+        assert_eq!(stay_open(&[Problem::warning(NOT_EXAMINED, "", "")], &Diagnosis::default()), [false, false, true]);
     }
 
     #[test]

@@ -5,7 +5,8 @@
 command -v prometheus-alertmanager >/dev/null || broken "prometheus-alertmanager is not installed"
 MANAGER=http://198.18.0.254:9093/api/v2/alerts
 mkdir $D/2; mount -t tmpfs -o size=600m disk $D/2; lab hosts $L 3
-echo '{route: {receiver: nobody}, receivers: [{name: nobody}]}' >$D/alertmanager.yaml
+# Otherwise Alertmanager would also resolve an alert by itself, once skiff no longer repeats it.
+echo '{global: {resolve_timeout: 1d}, route: {receiver: nobody}, receivers: [{name: nobody}]}' >$D/alertmanager.yaml
 background 0 prometheus-alertmanager --config.file $D/alertmanager.yaml --storage.path $D/alertmanager --cluster.listen-address ''
 site 3 --alert-url $MANAGER --alert-site ship --node-monitor-grace-period 20s
 filled db n1 rows; backup db first
@@ -26,4 +27,5 @@ is "the alerts" "$expected" "$(firing)"
 lab start $L 3; rm $D/2/filler; umount $STORE; cp $D/whole.crt $certificate.crt; must volume backup db
 within 150 '[ -z "$(firing)" ]'
 is "the alerts after the cure" '' "$(firing)"
+is "Alertmanager still answers" yes "$(works on 0 curl -sf $MANAGER)"
 tally
