@@ -103,6 +103,18 @@ fn a_deletion_that_does_not_end_gets_its_cause() {
 }
 
 #[test]
+fn a_stateful_set_on_a_dead_node_is_down_before_and_after_its_pod_is_evicted() {
+    let node = object(&NODE, "n", json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}));
+    let unready = changed(&ready_pod("db-0"), "status.conditions", json!([{"type": "Ready", "status": "False"}]));
+    let pod = owned(&changed(&unready, "status.phase", "Running".into()), "StatefulSet", "db");
+    let evicted = changed(&pod, "metadata.deletionTimestamp", time(380).into());
+
+    for pod in [pod, evicted] {
+        assert_eq!(found(&everything(&[node.clone(), pod]), 400), "NodeNotReady n, NodeNotReady db>db-0>n");
+    }
+}
+
+#[test]
 fn a_claim_may_wait_for_its_first_pod_or_for_its_data() {
     let class = |mode: &str| object(&STORAGE_CLASS, "s", json!({"volumeBindingMode": mode}));
     let claim = object(&PERSISTENT_VOLUME_CLAIM, "c", json!({"spec": {"storageClassName": "s"}}));
