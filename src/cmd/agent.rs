@@ -15,6 +15,7 @@ use super::signals::Signals;
 use admission::JoinBeforeRegistering;
 use reach::OwnNode;
 use skiff_base::clock::SystemClock;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
 use skiff_client::{Backend, Cache, Client, EventRecorder, Snapshot, WatchSelector, quarantine};
@@ -36,6 +37,12 @@ use skiff_tunnel::{self as tunnel, ServerPool};
 use skiff_volume_gateway::AgentGateway;
 
 const STOP_LIMIT: Duration = Duration::from_secs(20);
+
+static NO_OFFLINE_KEY: Fault = Fault::warning(
+    "OfflineKeyUnusable",
+    "the key of the offline copy is unusable, so pods need a server to start",
+    "See the agent's log, correct the key and restart the agent.",
+);
 
 /// Runs until SIGTERM or SIGINT.
 pub async fn run(config: AgentConfig) -> Result<()> {
@@ -99,6 +106,7 @@ async fn start(
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);
     let storage = join::agent::offline_storage(config).unwrap_or_else(|error| {
         tracing::error!("{error:#}; without the key of the offline copy, pods need a server to start");
+        NO_OFFLINE_KEY.raise("", "");
         None
     });
     let keeps_copy = storage.is_some();

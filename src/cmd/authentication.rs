@@ -61,12 +61,14 @@ struct AuthenticationReloader {
 impl AuthenticationReloader {
     /// Applies the file if it has changed, is valid, and its issuers can be reached.
     async fn reload_if_changed(&mut self, path: &Path) {
+        let before = self.text.clone();
         let changed = match tokio::fs::read(path).await.and_then(|bytes| text::decode_file(&bytes)) {
             Ok(text) if text == self.text => return,
             Ok(text) => self.change(text).await,
             Err(error) => Err(error.to_string()),
         };
 
+        super::reload::publish(path, &changed, self.text != before);
         Reloaded::Authentication.report(&self.api.metrics, &self.id, self.api.now(), path, changed);
     }
 

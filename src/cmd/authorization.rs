@@ -94,6 +94,7 @@ impl AuthorizationReloader {
     /// Applies the file if it has changed and is valid.
     async fn reload_if_changed(&mut self, path: &Path, authorizer_tasks: &mut Scope) {
         let text = tokio::fs::read(path).await.and_then(|bytes| text::decode_file(&bytes));
+        let is_readable = text.is_ok();
         let changed = match text {
             Ok(text) if text == self.text => return,
             Ok(text) => {
@@ -102,6 +103,7 @@ impl AuthorizationReloader {
             }
             Err(error) => Err(error.to_string()),
         };
+        super::reload::publish(path, &changed, is_readable);
         Reloaded::Authorization.report(&self.api.metrics, &self.id, self.api.now(), path, changed);
     }
 

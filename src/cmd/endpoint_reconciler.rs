@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use self::liveness::{Liveness, Verdict};
 use super::bootstrap::{self, BootstrapConfig};
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_client::Client;
 use skiff_cluster::cluster::{Member, PeerClient};
@@ -22,6 +23,13 @@ use skiff_store::{Role, State, Store};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A single server only has to notice objects that were edited or deleted.
 const CHECK_INTERVAL_ALONE: Duration = Duration::from_secs(10);
+
+static OUTDATED: Fault = Fault::warning(
+    "ApiEndpointsOutdated",
+    "the Service `kubernetes` or another of the server's own objects cannot be updated",
+    "Look for a webhook or a policy that refuses the write. The server's log has the error.",
+)
+.after_secs(60);
 
 pub struct EndpointReconciler {
     pub store: Store,
@@ -63,6 +71,7 @@ impl EndpointReconciler {
         let mut liveness = Liveness::default();
         let mut settled = None;
         let mut is_failing = false;
+        let _fault = OUTDATED.clear_on_drop();
 
         while let Some(status) = self.store.status().await {
             liveness.check(status);
@@ -73,6 +82,7 @@ impl EndpointReconciler {
                     tracing::warn!("{error:#}; retrying");
                 }
                 is_failing = result.is_err();
+                OUTDATED.set("", is_failing.then_some(""));
                 settled = result.is_ok().then_some(inputs);
             }
 

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_base::telemetry::LogSettings;
@@ -41,6 +42,12 @@ const NETWORK_RETRY: Duration = Duration::from_secs(2);
 const POD_CIDR_PATIENCE: Duration = Duration::from_secs(10);
 /// Pauses between searches for sandboxes of a former pod CIDR. Some may still be starting when it changes.
 const STRAY_SWEEP: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(120));
+
+static LOGGING_DISABLED: Fault = Fault::warning(
+    "LoggingDisabled",
+    "no logs are forwarded, because the servers have `--disable logging`",
+    "Remove that setting or this node's `--log-forward-url`, and restart skiff.",
+);
 
 /// Dependencies and configuration of a node.
 pub struct Setup {
@@ -233,6 +240,7 @@ impl Setup {
         let is_enabled = self.components.has(&LOGGING);
         if !is_enabled && self.node.logging.destination.is_some() {
             tracing::warn!("--log-forward-url has no effect: the servers have --disable logging");
+            LOGGING_DISABLED.raise("", "");
         }
         is_enabled.then(|| self.node.logging.clone())
     }

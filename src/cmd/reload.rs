@@ -6,11 +6,18 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 
 use skiff_apiserver::metrics::Metrics;
+use skiff_base::health::Fault;
 use skiff_base::hex::hex;
 use skiff_object::Timestamp;
 
 /// How often a file is read without an event: after a failure, and for network file systems.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+static NOT_RELOADED: Fault = Fault::warning(
+    "ConfigurationNotReloaded",
+    "a changed configuration cannot be loaded, so the previous one stays in use",
+    "Correct the file before the next start of skiff. The server's log has the error.",
+);
 
 #[derive(Clone, Copy)]
 pub enum Reloaded {
@@ -37,6 +44,17 @@ impl Reloaded {
                 tracing::warn!(path = %path.display(), why, "{what} configuration not reloaded; the previous one stays in use");
             }
         }
+    }
+}
+
+/// Shows a failed reload in `skiff status`. `is_settled` says that only another change of the file causes another attempt.
+pub fn publish(path: &Path, outcome: &Result<(), String>, is_settled: bool) {
+    let path = path.display().to_string();
+    match outcome {
+        Ok(()) => NOT_RELOADED.clear(&path),
+        Err(_) if is_settled => NOT_RELOADED.raise(&path, ""),
+        // The retries also end when the previous file is put back, and nothing is loaded then.
+        Err(_) => NOT_RELOADED.raise_for(&path, "", 4 * CHECK_INTERVAL),
     }
 }
 

@@ -6,16 +6,24 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use skiff_base::health::Fault;
 use skiff_object::zone::Zone;
 
 /// The largest zones have a few kB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+
+static UNKNOWN: Fault = Fault::warning(
+    "TimeZoneUnknown",
+    "the machine's time zone is not understood, so schedules run in UTC",
+    "Set TZ to a name such as Europe/Berlin, and restart skiff.",
+);
 
 /// UTC, with a warning, if the setting is not understood.
 pub fn local() -> Zone {
     let variable = std::env::var_os("TZ").map(|value| value.to_string_lossy().into_owned());
     find(variable.as_deref(), Path::new("/etc/localtime")).unwrap_or_else(|error| {
         tracing::warn!("CronJobs without timeZone run in UTC: {error:#}; set TZ to a name such as Europe/Berlin");
+        UNKNOWN.raise("", &format!("{error:#}"));
         Zone::UTC
     })
 }

@@ -103,6 +103,6 @@ async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
     if store.is_outside() {
         cluster::join_members(&peer_client, &store, seed).await?;
     }
-    skiff_status::monitor_witness(&http, &config, store.clone())?;
+    skiff_status::monitor_witness(&http, &config, store.clone(), &peer_client)?;
     Ok(store)
 }

@@ -8,7 +8,14 @@ use crate::ledger::{self, Ledger, Place};
 use crate::name::{self, Name, Retention};
 use crate::{Backup, entries, files, repositories, volumes};
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
+
+static NOT_PRUNED: Fault = Fault::warning(
+    "SnapshotsNotPruned",
+    "old snapshots cannot be deleted at the destination, which fills up",
+    "Let skiff delete there. The server's log has the error, and skiff tries again after the next snapshot.",
+);
 
 /// How many snapshots with one prefix stay.
 #[derive(Clone, Copy)]
@@ -91,7 +98,9 @@ impl Backup {
     /// Applies `rule` everywhere. Call it only when the destination has the newest snapshot.
     pub(crate) async fn prune(&self, ledger: &mut Ledger, rule: Rule<'_>) {
         self.prune_folder(ledger, rule);
-        match self.prune_destination(ledger, rule).await {
+        let pruned = self.prune_destination(ledger, rule).await;
+        NOT_PRUNED.set("", pruned.is_err().then_some(""));
+        match pruned {
             Ok(left) => {
                 let is_here = |file: &String| !matches!(self.config.folder.join(file).try_exists(), Ok(false));
                 ledger.forget(rule.prefix, |file| !left.contains(file) && !is_here(file));

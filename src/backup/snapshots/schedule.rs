@@ -9,6 +9,7 @@ use super::timetable::History;
 use super::{Backup, BackupError, SnapshotSchedule, free_bytes, warnings};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_object::cron::Schedule;
@@ -19,6 +20,12 @@ const SLEEP_MAX: Duration = Duration::from_secs(900);
 /// While the server has no cluster, or the destination does not answer.
 const START_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
 const JOIN_POLL: Duration = Duration::from_secs(1);
+
+static NEVER_DUE: Fault = Fault::warning(
+    "SnapshotsNotScheduled",
+    "`--snapshot-schedule-cron` never matches, so no snapshots are saved",
+    "Correct the schedule, and restart skiff.",
+);
 
 impl FromStr for SnapshotSchedule {
     type Err = String;
@@ -86,6 +93,7 @@ impl Backup {
             }
         }
         tracing::warn!("--snapshot-schedule-cron never matches: no snapshots are scheduled");
+        NEVER_DUE.raise("", "");
     }
 
     /// Saves a scheduled snapshot. Errors are logged.

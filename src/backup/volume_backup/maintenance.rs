@@ -17,6 +17,7 @@ use crate::situation::Situation;
 use crate::upkeep::{Leftovers, Pruning, STALE_AFTER};
 use crate::{Backups, Context, metrics, retention};
 use skiff_base::backoff::Backoff;
+use skiff_base::health::Fault;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::Change;
 use skiff_object::kind::NAMESPACE;
@@ -31,6 +32,13 @@ const REQUESTED_PRUNE_PERIOD: Duration = Duration::from_secs(600);
 const LOCKED_PAUSE_MAX: Duration = Duration::from_secs(300);
 const BUSY_PAUSE: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
+
+static MAINTENANCE_FAILS: Fault = Fault::warning(
+    "BackupMaintenanceFails",
+    "the backups of volumes are neither checked nor pruned",
+    "Check the destination. The server's log has the error.",
+)
+.after_secs(900);
 
 const SHARED: &str = "another copy of this cluster has made backups to this repository within a week, so retention is \
                       stopped. If that copy still runs, give it another destination";
@@ -105,6 +113,7 @@ pub async fn run(ctx: &Context) {
     // That covers the namespaces which exist.
     let mut pending = changes.take();
     pending.retain(|(key, _)| !NAMESPACE.is(key.resource()));
+    let _fault = MAINTENANCE_FAILS.clear_on_drop();
     loop {
         for (key, change) in pending.drain(..).chain(changes.take()) {
             for work in maintenance.woken_by(&key, &change, &mut memories) {
@@ -141,6 +150,7 @@ pub async fn run(ctx: &Context) {
                 queue.add_at(work, ctx.cache.elapsed() + RETRY.delay(count));
             }
         }
+        MAINTENANCE_FAILS.set("", (!failures.is_empty()).then_some(""));
     }
 }
 

@@ -205,9 +205,21 @@ async fn add_view_of_peers(report: &mut Report, process: &Process) {
     report.api = ApiState { url: format!("https://{}", server.authority()), reachable: true };
 
     let of_servers = theirs.datastore.map(|datastore| problems::of_servers(&theirs.servers, datastore));
-    let of_nodes = theirs.problems.into_iter().filter(|problem| problem.subject.starts_with("node/"));
-    let is_known = |problem: &Problem| !report.healthy && problem.subject == format!("server/{}", process.name);
-    let found: Vec<Problem> = of_servers.into_iter().flatten().chain(of_nodes).filter(|it| !is_known(it)).collect();
+    let own = format!("server/{}", process.name);
+    let of_servers = of_servers.into_iter().flatten().filter(|problem| report.healthy || problem.subject != own);
+
+    // A running witness has told that server its problems, and this report has those of its files already.
+    let is_new = |problem: &Problem| match problem.subject.split_once('/') {
+        Some(("node", _)) => true,
+        Some(("server", _))
+            if problem.subject == own && report.problems.iter().any(|it| it.reason == problem.reason) =>
+        {
+            false
+        }
+        Some(("server", _)) => problem.reason != "ServerDown",
+        _ => false,
+    };
+    let found: Vec<Problem> = of_servers.chain(theirs.problems.into_iter().filter(is_new)).collect();
     report.add(found);
     report.datastore = theirs.datastore;
     report.servers = theirs.servers;

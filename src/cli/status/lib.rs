@@ -13,6 +13,7 @@ mod credentials;
 mod explain;
 mod failover;
 mod machine;
+mod members;
 mod monitor;
 mod node_health;
 mod observe;

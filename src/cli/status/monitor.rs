@@ -14,6 +14,7 @@ use http::Method;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
+use super::members::Described;
 use super::process::Process;
 use super::report::{Datastore, Problem, Severity};
 use super::{ALERT_TEST_PATH, alerts, machine, problems};
@@ -22,6 +23,7 @@ use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
 use skiff_client::Client;
+use skiff_cluster::cluster::{MemberHealth, PeerClient};
 use skiff_config::ServerConfig;
 use skiff_diagnosis::Diagnosis;
 use skiff_object::{Reason, Status, Timestamp};
@@ -59,7 +61,13 @@ pub struct Monitor {
     heartbeat_failure: watch::Sender<Option<String>>,
 }
 
-struct Witness(Arc<Monitor>);
+struct Witness(Arc<Monitor>, PeerClient);
+
+/// Answers the other members.
+struct OwnHealth {
+    monitor: Arc<Monitor>,
+    examiner: Arc<dyn Examiner>,
+}
 
 /// `skiff alert test`
 pub async fn test_alerts(kubeconfig: &Path) -> Result<()> {
@@ -67,9 +75,9 @@ pub async fn test_alerts(kubeconfig: &Path) -> Result<()> {
     skiff_admin::output::print(String::from_utf8_lossy(&answer).into_owned())
 }
 
-pub fn monitor_witness(scope: &Scope, config: &ServerConfig, store: Store) -> Result<()> {
+pub fn monitor_witness(scope: &Scope, config: &ServerConfig, store: Store, peer_client: &PeerClient) -> Result<()> {
     let monitor = Monitor::new(config, store)?;
-    monitor.start(scope, Arc::new(Witness(monitor.clone())), None);
+    monitor.start(scope, Arc::new(Witness(monitor.clone(), peer_client.clone())), None, peer_client);
     Ok(())
 }
 
@@ -93,15 +101,27 @@ impl Monitor {
     }
 
     /// A witness has no `client`.
-    pub fn start(self: &Arc<Self>, scope: &Scope, examiner: Arc<dyn Examiner>, client: Option<Client>) {
+    pub fn start(
+        self: &Arc<Self>,
+        scope: &Scope,
+        examiner: Arc<dyn Examiner>,
+        client: Option<Client>,
+        peer_client: &PeerClient,
+    ) {
         if let Some(endpoint) = self.settings.heartbeat.clone().filter(|_| client.is_some()) {
             scope.supervise_with("signs of life", (self.clone(), endpoint), |(monitor, endpoint)| {
                 Box::pin(monitor.send_heartbeats(endpoint))
             });
         }
-        scope.supervise_with("health monitor", (self.clone(), examiner, client), |(monitor, examiner, client)| {
-            Box::pin(monitor.run(&**examiner, client.as_ref()))
-        });
+
+        // The task keeps `health` alive.
+        let health: Arc<dyn MemberHealth> = Arc::new(OwnHealth { monitor: self.clone(), examiner: examiner.clone() });
+        peer_client.offer_health(&health);
+        scope.supervise_with(
+            "health monitor",
+            (self.clone(), examiner, client, health),
+            |(monitor, examiner, client, _)| Box::pin(monitor.run(&**examiner, client.as_ref())),
+        );
     }
 
     /// Returns the result of the last look, and asks for another.
@@ -205,6 +225,20 @@ impl Monitor {
     }
 }
 
+impl MemberHealth for OwnHealth {
+    fn describe(&self) -> BoxFuture<'_, Vec<u8>> {
+        Box::pin(async {
+            let problems = self.examiner.machine().await;
+            // Strings and a time always serialize.
+            serde_json::to_vec(&Described { time: self.monitor.now(), problems }).unwrap_or_default()
+        })
+    }
+
+    fn metrics(&self) -> String {
+        self.monitor.metrics()
+    }
+}
+
 impl Examiner for Witness {
     fn machine(&self) -> BoxFuture<'_, Vec<Problem>> {
         Box::pin(async {
@@ -213,7 +247,12 @@ impl Examiner for Witness {
             let now = self.0.now();
             let mut found = Scope::blocking(move || machine::report(&process, true, now)).await.problems;
             found.extend(problems::of_store(&store.health().borrow(), Datastore::Embedded));
-            found.extend((!store.has_quorum()).then(|| problems::no_leader(&[])));
+            found.extend(problems::of_damages(store));
+            found.extend(problems::of_components());
+            found.extend(self.0.problems());
+
+            let lost_quorum = || (!store.has_quorum()).then(|| problems::no_leader(&[]));
+            found.extend(self.1.rejection().as_deref().map(problems::rejected).or_else(lost_quorum));
             found
         })
     }

@@ -51,7 +51,9 @@ impl NodeHealth {
             let process = self.process.clone();
             let now = self.cache.now();
             let of_files = Scope::blocking(move || machine::report(&process, true, now)).await.problems;
-            problems.extend(of_files.into_iter().map(|problem| problem.on("node", name)));
+            // A server has these in its own report.
+            let of_process = problems::of_components();
+            problems.extend(of_files.into_iter().chain(of_process).map(|problem| problem.on("node", name)));
         }
 
         let published = Some(Published { version: self.process.version.clone(), problems });

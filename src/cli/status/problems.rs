@@ -10,10 +10,12 @@ use super::report::{
     Certificate, Datastore, DiskUsage, MachineRole, NODE_HEALTH, NodeRow, Nodes, Problem, Published, Server,
     ServerRole, ServerState, Severity,
 };
+use skiff_base::health;
+use skiff_base::service::status as tasks;
 use skiff_client::ObjectView;
 use skiff_cluster::certificate::list::Validity;
 use skiff_failover::suspicion;
-use skiff_ingress::node::{CANNOT_LISTEN, UNUSABLE_PORT};
+use skiff_ingress::node::UNUSABLE_PORT;
 use skiff_kubelet::failover::CANNOT_FENCE;
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::logs::forward::NOT_FORWARDED;
@@ -21,9 +23,12 @@ use skiff_kubelet::node::host;
 use skiff_network::nft::{SOURCE_FILTER_FAILS, UNFIT_HOST_NFT};
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
-use skiff_store::Health;
+use skiff_store::{Health, Store};
 use skiff_volumes::disk::Disk;
 
+pub const NO_LEADER: &str = "NoLeader";
+pub const REJECTED: &str = "ServerRejected";
+pub const TASK_CRASHED: &str = "TaskCrashed";
 /// Limit of the listed nodes, and of their problems.
 const NODES_MAX: usize = 100;
 /// Nodes write their own conditions.
@@ -55,6 +60,25 @@ pub fn of_registration(nodes: &[ObjectRef], process: &Process) -> Option<Problem
     let remedy = format!("If it was deleted, restart skiff. Otherwise see {}.", process.log());
     let problem = Problem::error("NodeNotRegistered", format!("the cluster has no node {name}"), remedy);
     nodes.iter().all(|node| node.key().name() != name).then(|| problem.about("node", name))
+}
+
+/// What the tasks and components of this process have published.
+pub fn of_components() -> Vec<Problem> {
+    let crashed = tasks::check().err().map(|why| {
+        let remedy = "Please report this bug, with the file that `skiff status --bundle` writes.";
+        Problem::error(TASK_CRASHED, format!("tasks are {why}"), remedy)
+    });
+    let of_fault = |health::Finding { fault, message }: health::Finding| Problem {
+        severity: if fault.is_error { Severity::Error } else { Severity::Warning },
+        cause: fault.reason.to_owned(),
+        ..Problem::error(host::CONDITION, message, fault.remedy)
+    };
+    crashed.into_iter().chain(health::current().into_iter().map(of_fault)).collect()
+}
+
+pub fn of_damages(store: &Store) -> Vec<Problem> {
+    let remedy = "Check the disk; it may be failing.";
+    store.damages().borrow().iter().map(|damage| Problem::warning("StoreDamaged", damage.to_string(), remedy)).collect()
 }
 
 pub fn of_store(health: &Health, datastore: Datastore) -> Option<Problem> {
@@ -93,7 +117,7 @@ pub fn of_virtual_ip(ip: IpAddr, obstacle: &str) -> Problem {
 
 pub fn rejected(why: &str) -> Problem {
     let remedy = "The other servers may be healthy without this one. Run `skiff status` on one of them.";
-    Problem::error("ServerRejected", format!("the other servers answer: {why}"), remedy)
+    Problem::error(REJECTED, format!("the other servers answer: {why}"), remedy)
 }
 
 pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
@@ -122,7 +146,7 @@ pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
 }
 
 pub fn no_leader(servers: &[Server]) -> Problem {
-    Problem::error("NoLeader", "no server is the leader, so all writes fail", without_leader(servers))
+    Problem::error(NO_LEADER, "no server is the leader, so all writes fail", without_leader(servers))
 }
 
 /// Silence does not prove that a server is gone, and a reset beside running servers splits the cluster.
@@ -209,10 +233,12 @@ fn of_node(name: &str, node: &ObjectView<Node>, own: Option<&Process>) -> Vec<Pr
     if ready.is_none_or(|ready| ready.status != "Unknown") {
         let published = published_by(node);
         let active = node.status.conditions.iter().filter(|condition| condition.is_true());
-        let active = active.filter(|condition| condition.kind != host::CONDITION || published.is_empty());
+        let is_published = |condition: &Condition| published.iter().any(|problem| problem.cause == condition.reason);
+        let active = active.filter(|condition| condition.kind != host::CONDITION || !is_published(condition));
         problems.extend(active.filter_map(|condition| of_condition(name, condition)));
         // The report has read the files of its own machine.
-        problems.extend(published.into_iter().filter(|problem| own.is_none() || problem.reason == host::CONDITION));
+        let is_of_process = |problem: &Problem| [host::CONDITION, TASK_CRASHED].contains(&problem.reason.as_str());
+        problems.extend(published.into_iter().filter(|problem| own.is_none() || is_of_process(problem)));
     }
     problems.into_iter().map(|problem| problem.about("node", name)).collect()
 }
@@ -232,7 +258,7 @@ fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
     let why = shortened(&condition.message);
     let evicts = |what: &str| format!("node {node} is short of {what}, and evicts pods");
     let (message, remedy) = match condition.kind.as_str() {
-        host::CONDITION => return Some(of_host_condition(node, &condition.reason, &why)),
+        host::CONDITION => return Some(of_host(node, &condition.reason, &why)),
         "DiskPressure" => (evicts("disk space or inodes"), FREE_SPACE),
         "MemoryPressure" => (evicts("memory"), "Find what uses it with `skiff kubectl top pods -A`, and set limits."),
         "PIDPressure" => (evicts("process IDs"), "Find what starts processes there, or raise `kernel.pid_max`."),
@@ -240,14 +266,6 @@ fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
         _ => return None,
     };
     Some(Problem::error(&condition.kind, message, remedy))
-}
-
-/// A condition with several problems has only the reason of the first, so the others may be errors.
-fn of_host_condition(node: &str, reason: &str, message: &str) -> Problem {
-    let problem = of_host(node, reason, message);
-    // Any tenant can make the ingress try a port, which must not turn a warning into an error.
-    let count = message.split(host::ALSO).filter(|part| !part.starts_with(CANNOT_LISTEN)).count();
-    if count > 1 { Problem { severity: Severity::Error, ..problem } } else { problem }
 }
 
 /// What a node has found on its machine. The message has the remedy.

@@ -144,7 +144,7 @@ pub struct Problem {
     pub severity: Severity,
     /// Not an enum: nodes and newer servers have reasons of their own.
     pub reason: String,
-    /// For the reason `HostProblem`, this is what the component of the node has reported. Otherwise it is empty.
+    /// For the reason `HostProblem`, this is what the component has reported. Otherwise it is empty.
     #[serde(default)]
     pub cause: String,
     /// `node/NAME`, `server/NAME`, `certificate/NAME`, `claim/NAMESPACE/NAME`, or empty.

@@ -1,6 +1,6 @@
 //! A server's answer to `GET /v1-skiff/status`. It is computed from local state, so it needs no quorum.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,21 +17,21 @@ use super::monitor::{ClusterProblems, Examiner, Monitor};
 use super::process::Process;
 use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
 use super::volumes::{self, Backups, Objects};
-use super::{ALERT_TEST_PATH, DIAGNOSIS_PATH, PATH, alerts, failover, machine, pods, problems, workloads};
+use super::{ALERT_TEST_PATH, DIAGNOSIS_PATH, PATH, alerts, failover, machine, members, pods, problems, workloads};
 use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::extension::{self, Extension, Reply};
 use skiff_backup::SnapshotSchedule;
 use skiff_base::address;
-use skiff_base::service::{Scope, status as tasks};
+use skiff_base::service::Scope;
 use skiff_base::turns::Turns;
 use skiff_client::ObjectView;
 use skiff_cluster::cluster::AWAY_MS;
-use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView, failover_obstacle};
+use skiff_cluster::cluster::{ClusterServer, MEMBERS, Member, MemberView, failover_obstacle};
 use skiff_cluster::join::server::JoinServer;
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
 use skiff_diagnosis::Diagnosis;
-use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
+use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::Node;
 use skiff_object::{Kind, ObjectRef, Status, User};
 use skiff_recovery::drill;
@@ -96,6 +96,7 @@ impl Examiner for StatusServer {
             let api = &self.cluster().api;
             let view = workloads::View::of(api, self.joining.client.user(), workloads::Query::default()).await.ok()?;
             let mut report = Report::of(machine::identity(&self.process, true), api.now());
+            // The other members send the alerts about their own problems.
             self.add_cluster(&mut report, view.without_nodes(), Instant::now() + OBJECTS_TIMEOUT).await.ok()?;
             Some(ClusterProblems { problems: report.problems, workloads: report.workloads? })
         })
@@ -130,7 +131,7 @@ impl StatusServer {
     pub fn start(scope: &Scope, config: &ServerConfig, joining: JoinServer) -> anyhow::Result<Arc<Self>> {
         let monitor = Monitor::new(config, joining.cluster.api.store.clone())?;
         let server = Arc::new(Self::new(config, joining, monitor));
-        server.monitor.start(scope, server.clone(), Some(server.joining.client.clone()));
+        server.monitor.start(scope, server.clone(), Some(server.joining.client.clone()), &server.cluster().peer_client);
         Ok(server)
     }
 
@@ -170,7 +171,9 @@ impl StatusServer {
         let of_bucket = async { self.bucket.as_ref()?.problem().await };
         let (added, of_bucket) = tokio::join!(self.add_cluster(&mut report, view, deadline), of_bucket);
         report.add(of_bucket);
-        added.map(|()| report)
+        let of_members = members::problems(added?, &report.problems);
+        report.add(of_members);
+        Ok(report)
     }
 
     async fn report_of_machine(&self) -> Report {
@@ -186,6 +189,14 @@ impl StatusServer {
         let member = peer_client.directory().stored(api.store.id());
         let address = member.map_or_else(|| self.address.clone(), |member| member.address);
         report.api = ApiState { url: format!("https://{address}"), reachable: true };
+        if self.has_node && address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback()) {
+            let message = format!("pods cannot reach the API server at the advertised address {address}");
+            report.add([Problem::warning(
+                "ApiOnLoopback",
+                message,
+                "Set `--node-ip`, or connect the machine to its network.",
+            )]);
+        }
         report.add(self.own_problems());
         report.add(super::credentials::problems(self.cluster()));
         for ip in &self.virtual_ips {
@@ -198,8 +209,13 @@ impl StatusServer {
         report
     }
 
-    /// Adds what every server would report alike.
-    async fn add_cluster(&self, report: &mut Report, view: workloads::View, deadline: Instant) -> Result<(), Status> {
+    /// Adds what every server would report alike. Returns what the other members say of themselves.
+    async fn add_cluster(
+        &self,
+        report: &mut Report,
+        view: workloads::View,
+        deadline: Instant,
+    ) -> Result<Vec<members::Answer>, Status> {
         let ClusterServer { api, peer_client, .. } = self.cluster();
         if self.issues_certificates {
             report.add(super::acme::problems(api));
@@ -223,11 +239,24 @@ impl StatusServer {
         report.add(failover::of_nodes(&self.nodes()));
 
         // The objects of a tenant must not cost the administrator the rest of the report.
-        let (of_pods, of_volumes, of_workloads) = tokio::join!(
+        let others = self.others_among(&report.servers);
+        let (answers, of_leases, of_services, of_pods, of_volumes, of_workloads) = tokio::join!(
+            timeout_at(deadline, members::ask(self.cluster(), &others)),
+            timeout_at(deadline, self.skews_of_nodes()),
+            timeout_at(deadline, self.problem_of_services()),
             timeout_at(deadline, self.problems_of_pods()),
             timeout_at(deadline, self.problems_of_volumes()),
             timeout_at(deadline, view.diagnose(api, self.ingress.clone(), None)),
         );
+        // A member that is late is left out, as is one that does not answer.
+        let answers = answers.unwrap_or_default();
+        let mut skews = members::skews(&answers, &self.process.name);
+        match of_leases {
+            Ok(of_nodes) => skews.extend(of_nodes),
+            Err(_) => report.add([not_examined("the clocks of nodes")]),
+        }
+        report.add(members::of_clocks(&skews));
+        report.add(of_services.unwrap_or_else(|_| Some(not_examined("Services"))));
         report.add(of_pods.unwrap_or_else(|_| vec![not_examined("pods")]));
         report.add(of_volumes.unwrap_or_else(|_| vec![not_examined("volumes and their backups")]));
 
@@ -235,7 +264,41 @@ impl StatusServer {
         // The problems of nodes are in the report already.
         found.problems.retain(|problem| problem.chain[0].kind != "Node");
         report.workloads = Some(found);
-        Ok(())
+        Ok(answers)
+    }
+
+    /// The other members that may answer.
+    fn others_among(&self, servers: &[Server]) -> Vec<Member> {
+        let ClusterServer { api, peer_client, .. } = self.cluster();
+        let may_answer =
+            |member: &Member| servers.iter().any(|it| it.name == member.name && it.state != ServerState::Down);
+
+        let mut others = peer_client.directory().all();
+        others.retain(|member| member.number() != api.store.id() && may_answer(member));
+        others
+    }
+
+    async fn skews_of_nodes(&self) -> Vec<String> {
+        let nodes = self.nodes();
+        let state = self.cluster().api.store.state();
+        Scope::blocking(move || {
+            let ready = nodes.iter().filter(|node| node.is_ready());
+            let leases = ready.filter_map(|node| state.get(&LEASE.key(NODE_LEASE_NAMESPACE, node.name())));
+            leases.filter_map(members::skew_of_lease).collect()
+        })
+        .await
+    }
+
+    /// A restore, a migration or a change of the ranges can leave a Service with an address or a port that it must not have.
+    async fn problem_of_services(&self) -> Option<Problem> {
+        let api = self.cluster().api.clone();
+        let faults = Scope::blocking(move || api.allocator.faults()).await;
+        let first = faults.first()?;
+
+        let key = first.service.key();
+        let message = format!("Service {}/{}: {}", key.namespace(), key.name(), first.message);
+        let remedy = if faults.len() > 1 { "The leader's log names more such faults." } else { "" };
+        Some(Problem::warning("ServiceMisallocated", message, remedy))
     }
 
     fn failover_obstacle(&self) -> Option<String> {
@@ -294,10 +357,7 @@ impl StatusServer {
         let ClusterServer { api, backup, encryption, .. } = self.cluster();
         let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow(), self.datastore()));
 
-        if let Err(why) = tasks::check() {
-            let remedy = "Please report this bug, with the file that `skiff status --bundle` writes.";
-            found.push(Problem::error("TaskCrashed", format!("tasks are {why}"), remedy));
-        }
+        found.extend(problems::of_components());
         if let Some(why) = encryption.as_ref().and_then(|it| it.keyring.health().err()) {
             let message = format!("a KMS plugin fails: {why}");
             found.push(Problem::error("KmsUnavailable", message, "Check the plugin and its socket."));
@@ -307,9 +367,7 @@ impl StatusServer {
             found.push(Problem::error("SnapshotFailed", message, "Correct that, then run `skiff snapshot save`."));
         }
         found.extend(backup.as_ref().and_then(|it| super::snapshots::diverged(&it.diverged())));
-        for damage in api.store.damages().borrow().iter() {
-            found.push(Problem::warning("StoreDamaged", damage.to_string(), "Check the disk; it may be failing."));
-        }
+        found.extend(problems::of_damages(&api.store));
         if let Some(marker) = &self.drill_marker {
             let message = "this server is a restore drill: it saves no snapshots or backups to the destination";
             let remedy = format!(

@@ -71,7 +71,7 @@ fn conditions_of_nodes_are_problems() {
     assert_eq!(check("Unknown", "DiskPressure", "", ""), "Error NodeNotReady node/a");
     assert_eq!(check("True", "HostProblem", "CgroupsMissing", "no pids"), "Warning HostProblem node/a");
     assert_eq!(check("True", "HostProblem", "UnfitHostNft", "too old"), "Warning HostProblem node/a");
-    assert_eq!(check("True", "HostProblem", "CgroupsMissing", "no pids. Also, no DNS"), "Error HostProblem node/a");
+    assert_eq!(check("True", "HostProblem", "CgroupsMissing", "no pids. Also, any text"), "Warning HostProblem node/a");
 }
 
 #[test]

@@ -26,6 +26,7 @@ use skiff_apiserver::Api;
 use skiff_apiserver::authn::{Authn, Trust};
 use skiff_backup::repositories::Repositories;
 use skiff_base::clock::{ClockRef, SystemClock};
+use skiff_base::health::Fault;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
@@ -46,6 +47,12 @@ use skiff_store::Store;
 
 /// Grace period for requests and controllers when the server stops.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
+
+static DRILL_NOT_ENDED: Fault = Fault::error(
+    "DrillNotEnded",
+    "the volumes of a former restore drill are not given back to their drivers",
+    "Make room on the disk, and restart skiff.",
+);
 
 /// Runs until SIGTERM or SIGINT.
 pub async fn run(mut config: ServerConfig) -> Result<()> {
@@ -179,6 +186,7 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     if !is_drill && let Err(error) = drill::end(&state.store).await {
         // On a full disk, the API is the way to make room.
         tracing::error!("cannot give the volumes of a former drill back to their drivers; restart skiff: {error:#}");
+        DRILL_NOT_ENDED.raise("", &format!("{error:#}"));
     }
     // The others check the name of a server that joins, and one that was restored takes the place of any node.
     let was_member = state.peer_client.directory().stored(state.store.id()).is_some();

@@ -12,6 +12,7 @@ pub mod escape;
 pub mod expiring;
 pub mod fs;
 pub mod gate;
+pub mod health;
 pub mod hex;
 pub mod home;
 pub mod host_files;

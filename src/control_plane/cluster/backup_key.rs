@@ -14,6 +14,7 @@ use skiff_backup::repositories::{
 };
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_client::{Client, DeleteOptions};
 use skiff_object::kind::{NAMESPACE, SECRET};
@@ -25,6 +26,13 @@ const SYSTEM: &str = "kube-system";
 const RESEAL_RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 /// How long `skiff token rotate` waits for the destination.
 const RESEAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+static KEY_UNVERIFIED: Fault = Fault::warning(
+    "BackupKeyUnverified",
+    "the current token may not open the volume backups",
+    "Keep the previous token. Check the destination of the backups; the server's log has the error.",
+)
+.after_secs(300);
 
 pub struct KeySecret {
     pub client: Client,
@@ -119,6 +127,7 @@ async fn reseal_after_rotations(repositories: &Repositories, tokens: &JoinTokens
     loop {
         if let Err(error) = repositories.reseal().await {
             failures += 1;
+            KEY_UNVERIFIED.raise("", "");
             // After a rotation, all servers try to write the same Secrets, and only one of them succeeds at once.
             if failures > 1 {
                 tracing::warn!(error = %ErrorChain(&error), "cannot verify the key of volume backups; retrying");
@@ -128,6 +137,7 @@ async fn reseal_after_rotations(repositories: &Repositories, tokens: &JoinTokens
         }
 
         failures = 0;
+        KEY_UNVERIFIED.clear("");
         if rotations.changed().await.is_err() {
             return;
         }

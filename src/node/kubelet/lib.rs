@@ -43,6 +43,7 @@ use node::facts::Facts;
 use shutdown::Shutdown;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_cri::client::Cri;
@@ -55,6 +56,17 @@ use tokio_util::sync::CancellationToken;
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Free disk space below which old logs are removed before the runtime starts.
 const RUNTIME_BYTES_MIN: u64 = 16 << 20;
+
+static OVER_RESERVED: Fault = Fault::error(
+    "ReservedExceedsCapacity",
+    "the reserved resources exceed the node's capacity",
+    "Lower `--kube-reserved` and `--system-reserved`, and restart skiff.",
+);
+static NO_PAUSE_IMAGE: Fault = Fault::warning(
+    "PauseImageNotImported",
+    "the pause image cannot be imported, so pods may not start",
+    "Check the disk, and restart skiff.",
+);
 
 /// Starts the kubelet in `scope` and returns immediately.
 ///
@@ -83,6 +95,7 @@ pub fn start(
             resource,
             "the reserved resources exceed the node's capacity: check --kube-reserved and --system-reserved"
         );
+        OVER_RESERVED.raise(&resource, "");
     }
     node::host::check(&config.problems);
     let runtime = node::RuntimeSlot::default();
@@ -242,6 +255,7 @@ async fn connect(config: &Config, clock: &ClockRef) -> Cri {
             }
             if let Err(error) = containerd::image::import(&cri, Timestamp::from_nanos(clock.wall_nanos())).await {
                 tracing::error!(%error, "cannot import the pause image; check the disk and restart skiff");
+                NO_PAUSE_IMAGE.raise("", &error.to_string());
             }
             return cri;
         }

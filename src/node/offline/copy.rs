@@ -12,6 +12,7 @@ use super::collection::Collection;
 use super::journal::{Journal, Record, Storage};
 use super::link::Link;
 use super::needs::{Needs, own_pods};
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::kind::{NODE, SECRET};
 use skiff_object::node_sync::differs_for_others;
@@ -24,6 +25,12 @@ const WRITE_DELAY: Duration = Duration::from_secs(1);
 const LONG_WRITE_DELAY: Duration = Duration::from_secs(300);
 /// A collection without a watch is kept so long, which is more than a reflector pauses.
 const UNWATCHED_MAX: Duration = Duration::from_secs(15);
+
+static NOT_WRITTEN: Fault = Fault::warning(
+    "OfflineCopyNotWritten",
+    "the offline copy cannot be written, so pods need a server to start",
+    "Check the disk of the data directory.",
+);
 
 pub struct Copy {
     own_pods: String,
@@ -194,6 +201,7 @@ impl Copy {
             written.inspect_err(|_| journal.discard())
         });
         let written = written.await;
+        NOT_WRITTEN.set("", written.as_ref().err().map(ToString::to_string).as_deref());
 
         let mut content = self.lock();
         let had_failed = std::mem::replace(&mut content.has_failed, written.is_err());

@@ -7,6 +7,7 @@ use super::holds::{self, Held, Progress};
 use super::{VolumeError, blocking};
 use crate::context::Context;
 use skiff_base::backoff::Backoff;
+use skiff_base::health::Fault;
 use skiff_client::volumes::attachment::AttachableId;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
@@ -15,6 +16,13 @@ use skiff_object::{PatchKind, Revision};
 
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+static NOT_REPORTED: Fault = Fault::warning(
+    "VolumesNotReported",
+    "the node cannot tell which volumes it uses, so none is detached",
+    "Check the disk of the data directory.",
+)
+.after_secs(60);
 
 /// Reports the volume as in use, and then waits until it is attached. In this order, it cannot be on its way out.
 pub async fn acquire(ctx: &Context, held: &mut Held, id: &AttachableId) -> Result<(), VolumeError> {
@@ -48,6 +56,7 @@ pub async fn run(ctx: &Context) {
             Ok(reported) => reported,
             Err(error) => {
                 failures += 1;
+                NOT_REPORTED.set("", (!matches!(error, VolumeError::Api(_))).then(|| error.to_string()).as_deref());
                 if failures == 1 && !matches!(error, VolumeError::Api(_)) {
                     tracing::warn!(%error, "cannot report the volumes in use, so none is detached");
                 }
@@ -57,6 +66,7 @@ pub async fn run(ctx: &Context) {
         };
 
         failures = 0;
+        NOT_REPORTED.clear("");
         let is_outdated = || {
             let node = ctx.cache.snapshot().find::<Node>("", &ctx.node_name);
             node.is_some_and(|node| node.object().revision() > reported && node.status.volumes_in_use != names)

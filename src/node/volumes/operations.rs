@@ -16,10 +16,18 @@ use super::copies::Copies;
 use super::quota::{self, Projects};
 use super::volume_dir::{VolumeDir, id_of, if_exists};
 use crate::context::Context;
+use skiff_base::health::Fault;
 
 /// In the kubelet's directory. Each file has the path of a volume.
 const DIR: &str = "volume-operations";
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
+
+static NOT_ERASED: Fault = Fault::warning(
+    "VolumeNotErased",
+    "the rest of a deleted volume cannot be erased, and takes space",
+    "Unmount what is mounted in it, and check the disk. The node's log names the path.",
+)
+.after_secs(120);
 
 /// One operation at a time for a volume's directory.
 pub async fn lock(ctx: &Context, path: &Path) -> OwnedMutexGuard<()> {
@@ -60,6 +68,7 @@ async fn run_sweeps(ctx: &Context) {
                  retrying each minute. Unmount what is mounted in it, and check the disk"
             );
         }
+        NOT_ERASED.set("", (!errors.is_empty()).then_some(""));
         logged = errors;
         tokio::time::sleep(SWEEP_PERIOD).await;
     }

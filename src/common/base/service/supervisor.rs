@@ -11,8 +11,19 @@ use tokio::time::Instant;
 use super::status::Registration;
 use super::{Scope, faults};
 use crate::backoff::Backoff;
+use crate::health::Fault;
 
 const RESTART: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
+/// So many failures in a row take over 10 s.
+const LASTING_FAILURES_MIN: u32 = 7;
+/// A task that runs for this long after its restart counts as recovered.
+const RECOVERED_AFTER: Duration = Duration::from_secs(15);
+
+static KEEPS_FAILING: Fault = Fault::error(
+    "TaskKeepsFailing",
+    "a task of skiff keeps failing",
+    "Correct what the error names. skiff tries again by itself.",
+);
 
 /// How one run of a task has ended, other than by a panic.
 enum Ended {
@@ -111,12 +122,16 @@ async fn supervise(scope: Scope, registration: Registration, mut task: Box<dyn R
             () = scope.stopping(), if on_stop == OnStop::Drop => return,
         };
 
+        failures = if started.elapsed() > RESTART.max { 1 } else { failures + 1 };
         match ended {
             Ok(Ended::Finished) => return,
             Ok(Ended::Early) => tracing::debug!(scope = scope.name, task = name, "task ended; restarting it"),
             Ok(Ended::Failed(error)) => {
                 tracing::warn!(scope = scope.name, task = name, %error, "task failed; restarting it");
                 registration.failed();
+                if failures >= LASTING_FAILURES_MIN {
+                    KEEPS_FAILING.raise_for(name, &error, RESTART.delay(failures) + RECOVERED_AFTER);
+                }
             }
             Err(_) => {
                 tracing::error!(
@@ -128,7 +143,6 @@ async fn supervise(scope: Scope, registration: Registration, mut task: Box<dyn R
             }
         }
 
-        failures = if started.elapsed() > RESTART.max { 1 } else { failures + 1 };
         tokio::select! {
             biased;
             () = scope.stopping() => return,

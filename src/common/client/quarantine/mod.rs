@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use self::journal::{Entry, Journal};
 use self::suspects::{Suspects, Work};
 use super::{Cache, EventRecorder, ObjectEvent};
+use skiff_base::health::Fault;
 use skiff_base::metrics::metrics;
 use skiff_base::service::{Scope, faults};
 use skiff_object::ObjectRef;
@@ -30,6 +31,14 @@ use skiff_object::view::{Reference, gateway};
 const STABLE: Duration = Duration::from_secs(600);
 /// After so many crashes in a row without a culprit, the log suggests safe mode.
 const UNEXPLAINED_CRASHES_MIN: u32 = 5;
+/// How often skiff looks whether a skipped object has changed.
+const SKIPPED_INTERVAL: Duration = Duration::from_secs(10);
+
+static SKIPS_OBJECT: Fault = Fault::warning(
+    "ObjectSkipped",
+    "skiff skips an object on which it has crashed repeatedly",
+    "Change or delete the object, and please report this bug.",
+);
 
 metrics! { Both:
     SKIPPED: Counter = "skiff_skipped_objects_total" ["component"] "Number of objects that are skipped after crashes.";
@@ -150,6 +159,7 @@ async fn settle(dir: &Path) {
 }
 
 async fn report(cache: &Cache, recorder: &EventRecorder) {
+    let mut skipped = Vec::new();
     loop {
         let unreported = std::mem::take(&mut lock().unreported);
         for (component, object) in unreported {
@@ -158,6 +168,7 @@ async fn report(cache: &Cache, recorder: &EventRecorder) {
             );
             tracing::error!(object = %object.key(), "{message}");
             SKIPPED.with(&[component]).add(1);
+            skipped.push((component, object.key().clone()));
 
             // Agents watch routes and policies in other caches.
             let snap = cache.snapshot();
@@ -169,7 +180,16 @@ async fn report(cache: &Cache, recorder: &EventRecorder) {
                 recorder.record(ObjectEvent::warning(Reference::to(kind, &object), "SkippedAfterCrashes", message));
             }
         }
-        HAS_UNREPORTED.notified().await;
+
+        skipped.retain(|(component, key)| {
+            let work = cache.snapshot().object(key).map(|object| Work::on(component, object));
+            work.is_some_and(|work| lock().suspects.is_skipped(&work))
+        });
+        SKIPS_OBJECT.set_parts(&Vec::from_iter(skipped.iter().map(|(_, key)| key.as_str().to_owned())));
+        tokio::select! {
+            () = HAS_UNREPORTED.notified() => (),
+            () = tokio::time::sleep(SKIPPED_INTERVAL), if !skipped.is_empty() => (),
+        }
     }
 }
 

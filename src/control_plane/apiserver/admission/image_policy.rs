@@ -17,6 +17,7 @@ use crate::hooks::Hook;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::expiring::Expiring;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath, json};
@@ -30,6 +31,15 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const VERDICTS_MAX: usize = 1024;
 const TTL_SECS_MAX: u64 = 1_800;
 const BACKOFF_MS_MAX: u64 = 300_000;
+
+/// The webhook is called only on demand, so its last failure counts for this long.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(600);
+static WEBHOOK_FAILS: Fault = Fault::warning(
+    "ImagePolicyWebhookFails",
+    "the image policy webhook fails, so `defaultAllow` decides about new pods",
+    "Check the webhook and its kubeconfig.",
+)
+.after_secs(10);
 
 /// The section `imagePolicy` of the plugin's configuration.
 #[derive(Clone, Debug)]
@@ -116,7 +126,9 @@ impl ImagePolicy {
             "kind": "ImageReview", "apiVersion": "imagepolicy.k8s.io/v1alpha1", "metadata": {}, "spec": spec,
             "status": {"allowed": false},
         });
-        let answer = self.hook(scope)?.ask(&review, |_, _| ()).await.map_err(|failed| failed.why)?;
+        let answer = self.hook(scope)?.ask(&review, |_, _| ()).await.map_err(|failed| failed.why);
+        let answer = answer.inspect_err(|_| WEBHOOK_FAILS.raise_for("", "", FAILURE_LIFETIME))?;
+        WEBHOOK_FAILS.clear("");
         let verdict = Arc::new(answer.at("status").cloned().unwrap_or_default());
 
         let ttl = if is_allowed(&verdict) { self.settings.allow_ttl } else { self.settings.deny_ttl };

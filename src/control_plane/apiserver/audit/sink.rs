@@ -13,6 +13,7 @@ use super::options::{Mode, Options, Truncate};
 use super::policy::Level;
 use super::throttle::Throttle;
 use crate::metrics::Metrics;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 
 /// Maximum queued bytes per writer.
@@ -23,6 +24,13 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 const BLOCKING_MAX: Duration = Duration::from_secs(60);
 /// Marks an event whose objects were removed.
 pub const TRUNCATED: &str = "audit.k8s.io/truncated";
+
+static EVENTS_LOST: Fault = Fault::error(
+    "AuditEventsLost",
+    "audit events cannot be written, and are lost",
+    "Check the disk of the audit log, or the audit webhook. The server's log has the error.",
+)
+.after_secs(10);
 
 /// An audit backend. It receives batches of events in order.
 pub trait Writer: Send + 'static {
@@ -220,6 +228,7 @@ impl Queue {
                     // The request may have stopped waiting.
                     let _ = written.send(outcome.is_ok());
                 }
+                EVENTS_LOST.set(writer.name(), outcome.is_err().then_some(""));
                 match outcome {
                     Ok(()) => is_failing = false,
                     Err(error) => {

@@ -14,11 +14,21 @@ use super::super::metrics::Metrics;
 use super::Hook;
 use skiff_base::clock::ClockRef;
 use skiff_base::expiring::Expiring;
+use skiff_base::health::Fault;
 
 const ANSWERS_MAX: usize = 8_192;
 /// Reviews with more client-controlled data than this are not cached.
 const REMEMBERED_BYTES_MAX: usize = 10_000;
 const TYPE: &str = "Webhook";
+
+/// The webhook is called only on demand, so its last failure counts for this long.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(600);
+static WEBHOOK_FAILS: Fault = Fault::warning(
+    "AuthorizationWebhookFails",
+    "an authorization webhook fails, so its failure policy decides",
+    "Check the webhook and its kubeconfig. The server's log has the error.",
+)
+.after_secs(10);
 
 pub struct AccessWebhook {
     name: String,
@@ -58,12 +68,14 @@ impl AccessWebhook {
             Ok(verdict) => Arc::new(verdict),
             Err((why, outcome)) => {
                 tracing::warn!(webhook = self.name, why, "cannot call the authorization webhook");
+                WEBHOOK_FAILS.raise_for(&self.name, "", FAILURE_LIFETIME);
                 if !self.config.fails_closed {
                     self.metrics.access_hook_fail_open.with(&[&self.name, outcome]).add(1);
                 }
                 return self.without_answer(why);
             }
         };
+        WEBHOOK_FAILS.clear(&self.name);
         if written_by_client(ask) < REMEMBERED_BYTES_MAX {
             let ttl = if verdict.is_allowed { self.config.authorized_ttl } else { self.config.unauthorized_ttl };
             let now = self.clock.elapsed();

@@ -10,6 +10,7 @@ use super::{CertificateSet, Problem};
 use crate::cluster::PeerClient;
 use crate::kubeconfig::Kubeconfig;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::{Status, Timestamp};
 use skiff_security::pki::Pki;
@@ -18,6 +19,12 @@ const DAY_SECS: i64 = 24 * 3_600;
 /// Expiring certificate authorities are reported this long ahead, once a week.
 const WARN_BEFORE_SECS: i64 = 365 * DAY_SECS;
 const WARN_EVERY_LOOKS: u64 = 7 * 24;
+
+static KUBECONFIG_STALE: Fault = Fault::warning(
+    "KubeconfigNotRenewed",
+    "the administrator's kubeconfig cannot be renewed, and will expire",
+    "Make the file of `--write-kubeconfig` writable, and restart skiff.",
+);
 
 #[derive(Clone)]
 pub struct ServerCertificates {
@@ -94,7 +101,9 @@ impl ServerCertificates {
         let ends_secs = self.pki.admin.current().ends_secs();
         let before = self.written.load(Ordering::Relaxed);
         let kubeconfig = self.kubeconfig.as_ref().filter(|_| before != ends_secs)?;
-        match kubeconfig.write(&self.pki) {
+        let written = kubeconfig.write(&self.pki);
+        KUBECONFIG_STALE.set("", written.as_ref().err().map(|error| format!("{error:#}")).as_deref());
+        match written {
             Ok(()) => {
                 self.written.store(ends_secs, Ordering::Relaxed);
                 tracing::info!("wrote the renewed certificate of the administrator to the kubeconfig");

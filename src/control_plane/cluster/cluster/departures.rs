@@ -8,14 +8,24 @@ use std::time::Duration;
 use super::member_directory::put_command;
 use super::{Member, PeerClient};
 use skiff_apiserver::departure;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::ObjectRef;
 use skiff_object::kind::NODE;
 use skiff_store::{Change, Command, KeyRange, Store, WatchEnd, WatchError};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// This is longer than a failing attempt takes.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
 /// How long the server must have been silent. A restart takes less.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
+
+static NOT_REMOVED: Fault = Fault::warning(
+    "ServerNotRemoved",
+    "a server whose Node was deleted cannot be removed from the members",
+    "See `skiff member list`, and run `skiff member remove`.",
+)
+.after_secs(60);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
@@ -58,6 +68,7 @@ async fn run(peer_client: &PeerClient, store: &Store) {
             for record in &records {
                 if let Err(error) = settle(peer_client, store, record, observed).await {
                     tracing::warn!(%error, "cannot remove a server whose Node was deleted; retrying");
+                    NOT_REMOVED.raise_for("", &error.to_string(), FAILURE_LIFETIME);
                 }
             }
             observed += LOOK_PERIOD;

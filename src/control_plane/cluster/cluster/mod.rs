@@ -25,7 +25,7 @@ pub use join::{Prepared, prepare};
 pub use join_members::join_members;
 pub use leader_forwarder::RemoteLeader;
 pub use member_directory::MemberDirectory;
-pub use peer_client::PeerClient;
+pub use peer_client::{MemberHealth, PeerClient};
 pub use peer_discovery::last_known;
 pub use serve::ClusterServer;
 pub(crate) use serve::parse_body;
@@ -38,6 +38,8 @@ const MESSAGES: &str = "/v1-skiff/store/messages";
 const RENEWALS: &str = "/v1-skiff/store/renewals";
 const STATE: &str = "/v1-skiff/store/state";
 pub const MEMBERS: &str = "/v1-skiff/members";
+/// A server or witness answers with its time and its own problems.
+pub const HEALTH: &str = "/v1-skiff/member/health";
 pub const REMOVE: &str = "/v1-skiff/members/remove";
 pub const PROMOTE: &str = "/v1-skiff/members/promote";
 pub const ROTATE_TOKEN: &str = "/v1-skiff/token/rotate";

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +34,14 @@ const OTHER_TIMEOUT: Duration = Duration::from_secs(15);
 const REMOVED: &str = "this server was removed from the cluster: to join again, stop it, move the folder `server` out of \
     its data directory, and start it with --server and --token";
 
+/// What this server or witness knows of its own problems.
+pub trait MemberHealth: Send + Sync {
+    /// Returns the JSON with which this member answers [`super::HEALTH`].
+    fn describe(&self) -> BoxFuture<'_, Vec<u8>>;
+
+    fn metrics(&self) -> String;
+}
+
 /// Clones share the connections.
 #[derive(Clone)]
 pub struct PeerClient(Arc<Inner>);
@@ -45,6 +53,7 @@ struct Inner {
     remotes: Mutex<HashMap<String, Arc<RemoteBackend>>>,
     rejection: watch::Sender<Option<String>>,
     is_removed: watch::Sender<bool>,
+    health: OnceLock<Weak<dyn MemberHealth>>,
 }
 
 struct Identity {
@@ -61,6 +70,7 @@ impl PeerClient {
             remotes: Mutex::default(),
             rejection: watch::Sender::default(),
             is_removed: watch::Sender::default(),
+            health: OnceLock::new(),
         }))
     }
 
@@ -77,6 +87,16 @@ impl PeerClient {
     /// Whether another server has shown that this one was removed, and no leader has been heard since.
     pub fn watch_removal(&self) -> watch::Receiver<bool> {
         self.0.is_removed.subscribe()
+    }
+
+    /// Lets the other servers ask for this member's problems, for as long as the caller keeps `health`.
+    pub fn offer_health(&self, health: &Arc<dyn MemberHealth>) {
+        let _ = self.0.health.set(Arc::downgrade(health));
+    }
+
+    pub(super) fn health(&self) -> Result<Arc<dyn MemberHealth>, Status> {
+        let health = self.0.health.get().and_then(Weak::upgrade);
+        health.ok_or_else(|| Status::new(Reason::ServiceUnavailable, "this server is starting or stopping"))
     }
 
     pub(super) fn set_removed(&self, is_removed: bool) {

@@ -17,8 +17,8 @@ use http::{HeaderMap, Uri};
 use super::join::{JoinServerRequest, JoinServerResponse};
 use super::member_directory::{forget_command, put_command};
 use super::{
-    ADDRESS, AddMemberRequest, FROM, HELLO, MEMBER, MEMBERS, MESSAGES, Member, MemberSelector, MemberView, PROMOTE,
-    PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, departures, peer_discovery, version,
+    ADDRESS, AddMemberRequest, FROM, HEALTH, HELLO, MEMBER, MEMBERS, MESSAGES, Member, MemberSelector, MemberView,
+    PROMOTE, PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, departures, peer_discovery, version,
 };
 use crate::certificate::serve as certificate;
 use crate::certificate_manager::ServerCertificates;
@@ -108,6 +108,7 @@ impl ClusterServer {
             .route(RENEWALS, post(renewals))
             .route(STATE, post(state))
             .route(HELLO, post(hello))
+            .route(HEALTH, post(health))
             .route(MEMBER, post(add_member))
             .route(agent_token::ANNOUNCE, post(announce_agent_token))
             .route(certificate::STAGE, post(certificate::stage))
@@ -321,6 +322,11 @@ async fn state(State(server): ServerState, body: Body) -> Result<Reply, Status> 
 
 async fn hello(State(server): ServerState) -> Reply {
     Reply::json(&server.peer_client.directory().all())
+}
+
+async fn health(State(server): ServerState) -> Result<Reply, Status> {
+    let health = server.peer_client.health()?;
+    Ok(Reply::Json(health.describe().await))
 }
 
 /// Stores the sender's member object, and adds it as a member if it is not one yet.

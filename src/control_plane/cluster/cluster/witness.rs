@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method};
 use rustls::pki_types::CertificateDer;
 
-use super::{ADDRESS, FROM, HELLO, MESSAGES, PeerClient, RENEWALS, STATE, VERSION, peer_discovery, version};
+use super::{ADDRESS, FROM, HEALTH, HELLO, MESSAGES, PeerClient, RENEWALS, STATE, VERSION, peer_discovery, version};
 use crate::certificate::serve::{STAGE, stage_here};
 use crate::certificate_manager;
 use crate::encryption::{Encryption, KEYS, REWRITE, VIEW};
@@ -59,12 +59,16 @@ impl WitnessServer {
             MESSAGES => Some(PeerRequest::Messages),
             RENEWALS => Some(PeerRequest::Renewals),
             STATE => Some(PeerRequest::State),
-            HELLO | KEYS | VIEW | REWRITE | STAGE | "/metrics" => None,
+            HEALTH | HELLO | KEYS | VIEW | REWRITE | STAGE | "/metrics" => None,
             _ => return Err(not_leader()),
         };
         let user = self.authn.authenticate(&HeaderMap::new(), &peer.certificates, path)?;
         if path == "/metrics" && user.in_group("system:masters") {
-            return Ok(Reply::text(self.store.metrics_page() + &certificate_manager::render_metrics(&self.pki)));
+            // A witness that is still joining has no problems to count.
+            let problems = self.peer_client.health().map(|health| health.metrics()).unwrap_or_default();
+            return Ok(Reply::text(
+                self.store.metrics_page() + &certificate_manager::render_metrics(&self.pki) + &problems,
+            ));
         }
         if parts.method != Method::POST || user.name != SERVER_USER {
             return Err(Status::new(Reason::Forbidden, "only servers of this cluster may use this endpoint"));
@@ -78,6 +82,10 @@ impl WitnessServer {
         let body: Bytes = read_body_up_to(body, limit).await?;
         match ask {
             None if matches!(path, KEYS | VIEW | REWRITE) => self.encryption.answer_server(path, &body).await,
+            None if path == HEALTH => {
+                let health = self.peer_client.health()?;
+                Ok(Reply::Json(health.describe().await))
+            }
             None if path == STAGE => stage_here(&self.pki, &body).await,
             None => Ok(Reply::json(&self.peer_client.directory().all())),
             Some(ask) => {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::now_secs;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_base::watch::Watch;
 use skiff_security::encryption::config::Config;
@@ -15,6 +16,12 @@ use skiff_security::encryption::{EncryptionError, Keyring};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Plugins are checked every sixth time (each minute, as upstream does), and every time while one is unhealthy.
 const PLUGIN_CHECK_ROUNDS: u32 = 6;
+
+static NOT_RELOADED: Fault = Fault::warning(
+    "EncryptionNotReloaded",
+    "the changed encryption configuration cannot be loaded, so the previous one stays in use",
+    "Correct the file before the next start of skiff. The server's log has the error.",
+);
 
 /// Watches the file at `path` until the scope stops.
 pub fn watch(scope: &Scope, keyring: Arc<Keyring>, path: PathBuf) {
@@ -48,6 +55,7 @@ async fn reload(keyring: &Keyring, path: &Path) -> bool {
         Ok(config) => config,
         Err(error) => {
             stays(&error);
+            NOT_RELOADED.raise("", "");
             return true;
         }
     };
@@ -55,9 +63,17 @@ async fn reload(keyring: &Keyring, path: &Path) -> bool {
         Ok(()) => tracing::info!(path = %path.display(), "reloaded the encryption configuration"),
         Err(error) => {
             stays(&error);
-            return !matches!(error, EncryptionError::Kms(_));
+            let is_retried = matches!(error, EncryptionError::Kms(_));
+            // The retries also end when the previous file is put back, and nothing is loaded then.
+            if is_retried {
+                NOT_RELOADED.raise_for("", "", 6 * CHECK_INTERVAL);
+            } else {
+                NOT_RELOADED.raise("", "");
+            }
+            return !is_retried;
         }
     }
+    NOT_RELOADED.clear("");
     true
 }
 

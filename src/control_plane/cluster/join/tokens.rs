@@ -15,6 +15,7 @@ use super::agent_token::AgentToken;
 use super::retired;
 use super::token_record::{self, Rotation, TokenRecord};
 use crate::datastore;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_client::identity::Identity;
 use skiff_object::{Revision, Status};
@@ -24,6 +25,13 @@ use skiff_security::random_bytes;
 use skiff_store::{Etcd, KeyRange, Store, WatchEnd, WatchError};
 
 const RETRY: Duration = Duration::from_secs(5);
+
+static NOT_APPLIED: Fault = Fault::error(
+    "TokenNotRotated",
+    "this server cannot apply the rotated token",
+    "Check the disk. The server's log has the error.",
+)
+.after_secs(30);
 
 pub struct JoinTokens {
     server: ArcSwap<JoinToken>,
@@ -83,9 +91,11 @@ impl JoinTokens {
             let state = self.store.state();
             if let Err(error) = self.apply_rotation().await {
                 tracing::warn!(error = %format!("{error:#}"), "cannot apply the rotated join token; retrying");
+                NOT_APPLIED.raise("", "");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
+            NOT_APPLIED.clear("");
             let range = KeyRange::resource(&token_record::resource());
             let ended = match self.store.watch(range, state.revision()) {
                 Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),

@@ -31,6 +31,7 @@ use std::time::Duration;
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs;
+use skiff_base::health::Fault;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
@@ -57,6 +58,10 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 const QUIET_FAILURES: u32 = 5;
 /// Maximum number of objects that one message names.
 const NAMED_MAX: usize = 10;
+
+static NOT_SYNCED: Fault =
+    Fault::warning("ManifestsNotSynced", "the manifests folder is not applied", "The server's log has the error.")
+        .after_secs(60);
 
 /// The settings and dependencies of one server's controller.
 #[derive(Clone)]
@@ -169,6 +174,7 @@ impl Controller {
         let mut failures = 0;
         let mut resync_at = Duration::ZERO;
         let mut retry_at = None;
+        let _fault = NOT_SYNCED.clear_on_drop();
 
         self.scan(Reread::All).await;
         for name in &self.addons.skipped {
@@ -196,8 +202,12 @@ impl Controller {
             let mut pause = SCAN_INTERVAL;
             match result {
                 None => (),
-                Some(Ok(())) => (failures, retry_at) = (0, None),
+                Some(Ok(())) => {
+                    (failures, retry_at) = (0, None);
+                    NOT_SYNCED.clear("");
+                }
                 Some(Err(status)) => {
+                    NOT_SYNCED.raise("", "");
                     failures += 1;
                     if failures > QUIET_FAILURES {
                         tracing::warn!(error = %status, "cannot sync the manifests folder; retrying");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::client::Etcd;
 use super::error::{EtcdError, EtcdErrorKind};
 use crate::{Health, Role};
+use skiff_base::health::Fault;
 use tokio::sync::watch;
 
 /// Interval of compacting deleted keys while etcd is out of space.
@@ -15,6 +16,12 @@ const FULL_PERIOD: Duration = Duration::from_secs(10);
 const FIRST: u64 = 1;
 /// Only one of this number of failures is logged.
 const WARN_EVERY: u32 = 12;
+
+static NOT_COMPACTED: Fault = Fault::warning(
+    "EtcdNotCompacted",
+    "skiff cannot compact etcd's history, which grows until etcd accepts no more writes",
+    "Give the user of `--datastore-certfile` etcd's role `root`, or check etcd.",
+);
 
 /// Never returns. Compacts to the revision that was current `age` ago, or to the current one while etcd is out of
 /// space.
@@ -40,8 +47,15 @@ pub(super) async fn run(etcd: Etcd, role: watch::Receiver<Role>, mut health: wat
         let to = if is_full { etcd.newest() } else { before };
         if matches!(*role.borrow(), Role::Leader { .. }) && to > compacted {
             match compact(&etcd, to).await {
-                Ok(()) => (compacted, failures) = (to, 0),
+                Ok(()) => {
+                    (compacted, failures) = (to, 0);
+                    NOT_COMPACTED.clear("");
+                }
                 Err(error) => {
+                    // One failure may be an outage of etcd, which has its own problem.
+                    if failures > 0 {
+                        NOT_COMPACTED.raise_for("", &error.to_string(), 2 * age);
+                    }
                     if failures % WARN_EVERY == 0 {
                         warn(&error);
                     }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::guardian::Guardian;
 use super::hierarchy::Hierarchy;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 
 /// In the kubelet's directory.
@@ -27,6 +28,12 @@ const GUARDIAN_DELAY: Duration = Duration::from_secs(5);
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
 /// Longer than any probe.
 const THAW_KEPT_FOR: Duration = Duration::from_secs(3600);
+
+static NOT_THAWED: Fault = Fault::error(
+    "PodsFrozen",
+    "pods that a backup has frozen cannot be thawed",
+    "Restart skiff. If that does not help, restart the machine.",
+);
 
 #[derive(Clone, Debug, Default)]
 pub struct Freezer(Arc<Mutex<State>>);
@@ -176,7 +183,10 @@ impl Drop for Frozen {
         let _ = self.freezer.0.lock().thaw();
         match thaw(&self.files) {
             Ok(()) => drop(fs::remove_file(&self.record)),
-            Err(error) => tracing::error!(%error, files = ?self.files, "cannot thaw pods; restart skiff"),
+            Err(error) => {
+                tracing::error!(%error, files = ?self.files, "cannot thaw pods; restart skiff");
+                NOT_THAWED.raise("", &error.to_string());
+            }
         }
     }
 }

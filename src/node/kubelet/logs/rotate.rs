@@ -9,8 +9,16 @@ pub use super::rotation_policy::Policy;
 use crate::context::ContextRef;
 use crate::pods::manager::Pods;
 use skiff_base::beneath::Dir;
+use skiff_base::health::Fault;
 
 const PERIOD: Duration = Duration::from_secs(10);
+
+static NOT_ROTATED: Fault = Fault::warning(
+    "LogsNotRotated",
+    "the log of a container cannot be rotated, so it fills the disk",
+    "Check the disk and the container runtime. The node's log has the error.",
+)
+.after_secs(60);
 
 /// Runs log rotation.
 pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
@@ -42,11 +50,13 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
                     Ok(dir) => dir,
                     Err(error) => {
                         tracing::warn!(log = %path.display(), %error, "cannot rotate a log");
+                        NOT_ROTATED.raise_for("", "", 3 * PERIOD);
                         continue;
                     }
                 };
                 if let Err(error) = ctx.cri.reopen_log(&instance.id).await {
                     tracing::warn!(log = %path.display(), %error, "cannot reopen a rotated log");
+                    NOT_ROTATED.raise_for("", "", 3 * PERIOD);
                     let _ = moved(&aside, &name);
                     continue;
                 }

@@ -15,6 +15,7 @@ pub use self::manifest::Manifest;
 use crate::context::Context;
 use crate::pods::manager::Pods;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_base::watch::{WRITTEN, Watch};
 
@@ -23,6 +24,12 @@ const DEFAULT_DIR: &str = "agent/pod-manifests";
 const RECORD: &str = "static-pod.json";
 /// An editor may remove a file before it writes the new one.
 const SETTLE: Duration = Duration::from_secs(1);
+
+static INVALID: Fault = Fault::warning(
+    "StaticPodIgnored",
+    "a manifest of a static pod cannot be used",
+    "Correct the manifest. The node's log names the file and its error.",
+);
 
 pub async fn run(ctx: &Context, pods: &Arc<Pods>) {
     let path = ctx.config.settings.static_pods.clone().unwrap_or_else(|| {
@@ -42,6 +49,8 @@ pub async fn run(ctx: &Context, pods: &Arc<Pods>) {
         for problem in contents.problems.difference(&reported) {
             tracing::warn!("static pods: {problem}");
         }
+        // An error may quote the manifest.
+        INVALID.set("", (!contents.problems.is_empty()).then_some(""));
         (current, reported) = (contents.manifests, contents.problems);
 
         // A pod that replaces another starts when that has ended.

@@ -43,6 +43,7 @@ use self::tracker::Tracker;
 use crate::nft::{ApplyError, Reporter, Table, monitor};
 use crate::proxy::{ApiRelay, conntrack};
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
@@ -62,6 +63,19 @@ const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const PEER_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of the check that the table still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+static UNKNOWN: Fault = Fault::error(
+    "PoliciesUnknown",
+    "the NetworkPolicies cannot be read, so the previous rules stay and new pods wait",
+    "Restart the servers, which restores the ClusterRoleBinding skiff:network-policy.",
+)
+.after_secs(60);
+static PODS_WAIT: Fault = Fault::error(
+    "PodsWaitForConntrack",
+    "new pods wait until conntrack can forget their addresses",
+    "Load the kernel module `nf_conntrack_netlink`.",
+)
+.after_secs(10);
 
 /// Configuration of the enforcer.
 #[derive(Clone, Debug)]
@@ -252,6 +266,10 @@ impl Enforcer {
             "network policies are not known: no server answers, it is too old, or it lacks the ClusterRoleBinding \
              skiff:network-policy, which a restart of the servers restores; the existing rules stay until then"
         );
+        let _fault = UNKNOWN.clear_on_drop();
+        if !self.server_predates_policies {
+            UNKNOWN.raise("", "");
+        }
         loop {
             tokio::select! {
                 () = &mut known => return,
@@ -325,6 +343,7 @@ impl Enforcer {
         if let Err(error) = &released {
             tracing::error!(%error, "new pods wait until conntrack can forget their addresses; load nf_conntrack_netlink");
         }
+        PODS_WAIT.set("", released.as_ref().err().map(ToString::to_string).as_deref());
         released.is_ok()
     }
 

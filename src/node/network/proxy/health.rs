@@ -23,6 +23,7 @@ use tokio::time::sleep;
 
 use super::healthz::{Progress, SyncStatus};
 use super::model::{Health, Model};
+use skiff_base::health::Fault;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_client::{Cache, EventRecorder, ObjectEvent, Snapshot};
 use skiff_object::Timestamp;
@@ -35,6 +36,13 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 const IDLE_LIMIT: Duration = Duration::from_secs(5);
 /// The retry interval for a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
+
+static PORT_TAKEN: Fault = Fault::warning(
+    "HealthCheckPortTaken",
+    "the node cannot listen on a Service's `healthCheckNodePort`, so load balancers avoid it",
+    "`ss -lntp` shows which program has the port.",
+)
+.after_secs(20);
 
 /// The running health check servers.
 pub struct Servers {
@@ -166,7 +174,12 @@ async fn accept(scope: &Scope, port: u16, answer: &Answer, report: Option<&Repor
 async fn listen_when_free(port: u16, report: Option<&Report>) -> TcpListener {
     let mut was_told = false;
     loop {
-        match listen(port).await {
+        let listening = listen(port).await;
+        // Only the ports of Services have a report. The Service may be deleted, which ends this task.
+        if let Some(error) = listening.as_ref().err().filter(|_| report.is_some()) {
+            PORT_TAKEN.raise_for(&format!("port {port}"), &error.to_string(), 2 * RETRY);
+        }
+        match listening {
             Ok(listener) => return listener,
             Err(error) if !std::mem::replace(&mut was_told, true) => {
                 tracing::warn!(port, %error, "cannot listen on a health check port; trying again");

@@ -46,6 +46,7 @@ use crate::cgroup_driver::CgroupDriver;
 use crate::registries::Registries;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{FileError, is_disk_full, write_atomic};
+use skiff_base::health::Fault;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_cri::paths::find_program;
@@ -53,6 +54,12 @@ use skiff_cri::paths::{Paths, embedded_runtimes};
 
 /// How often to check an adopted containerd, which is not a child process.
 const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+static REGISTRIES_OUTDATED: Fault = Fault::warning(
+    "RegistriesNotApplied",
+    "the disk was full, so the changes of registries.yaml have no effect",
+    "Make room, and restart skiff.",
+);
 
 /// A containerd that exits sooner has failed to start.
 const START_LIMIT: Duration = Duration::from_secs(15);
@@ -171,8 +178,12 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     match registries.write_hosts(&paths.registries) {
         Err(error) if is_disk_full(&error) => {
             tracing::error!("disk full: changes of registries.yaml take effect when skiff is restarted");
+            REGISTRIES_OUTDATED.raise("", "");
         }
-        written => written?,
+        written => {
+            written?;
+            REGISTRIES_OUTDATED.clear("");
+        }
     }
     let unchanged = fs::read_to_string(&config_path).is_ok_and(|old| old == rendered);
     let environment = Environment::wanted();

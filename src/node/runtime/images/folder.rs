@@ -17,6 +17,7 @@ use super::{archive, lists, naming};
 use crate::containerd::store::{ImageError, Store};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs;
+use skiff_base::health::Fault;
 use skiff_base::watch::{Watch, WatchFlags};
 
 /// The last three are found only to be reported as unsupported.
@@ -24,6 +25,13 @@ const EXTENSIONS: &[&str] = &["tar", "gz", "tgz", "zst", "zstd", "tzst", "xz", "
 /// Pauses after containerd failed, for example on a full disk. They double.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
+
+static NOT_IMPORTED: Fault = Fault::warning(
+    "ImagesNotImported",
+    "an archive of images cannot be imported",
+    "Replace or remove the file. The node's log has the error.",
+)
+.after_secs(30);
 
 /// By file name.
 type State = BTreeMap<String, Imported>;
@@ -78,6 +86,7 @@ fn read_state(ctx: &Context) -> State {
 async fn import_all(ctx: &Context, dir: &Path) -> bool {
     let _importing = ctx.image_import.lock().await;
     let (old, mut new, mut is_done) = (read_state(ctx), State::new(), true);
+    let mut failed = Vec::new();
     for (file, path) in archives(dir) {
         let Some(stamp) = stamp_of(ctx, &path) else { continue };
         if let Some(imported) = old.get(&file) {
@@ -96,9 +105,11 @@ async fn import_all(ctx: &Context, dir: &Path) -> bool {
             Err(error) => {
                 is_done &= matches!(error, ImageError::Source(_));
                 tracing::error!("cannot import {}: {error}", path.display());
+                failed.push(path.display().to_string());
             }
         }
     }
+    NOT_IMPORTED.set_parts(&failed);
     if new != old
         && let Err(error) = fs::write_atomic(&state_file(ctx), &serde_json::to_vec(&new).unwrap_or_default(), 0o600)
     {

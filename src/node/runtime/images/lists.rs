@@ -8,16 +8,28 @@ use k8s_cri::v1::PodSandboxConfig;
 use super::context::Context;
 use super::reference::Reference;
 use super::{peers, pull};
+use skiff_base::health::Fault;
 use skiff_base::text;
 
 const BYTES_MAX: u64 = 1 << 20;
 
+static NOT_PULLED: Fault = Fault::warning(
+    "ImagesNotPulled",
+    "the images of a list cannot be pulled",
+    "Check the list, the registry and registries.yaml. The node's log has the error.",
+)
+.after_secs(300);
+
 /// Pulls the missing images, one at a time. Returns `false` if trying again may help.
 pub async fn pull_all(ctx: &Context, dir: &Path) -> bool {
     let mut is_done = true;
+    let mut failed = Vec::new();
     for path in lists(dir) {
         let text = read(&path).inspect_err(|error| tracing::error!("cannot read {}: {error}", path.display()));
-        let Ok(text) = text else { continue };
+        let Ok(text) = text else {
+            failed.push(path.display().to_string());
+            continue;
+        };
 
         for (line, image) in images(&text) {
             if matches!(ctx.cri.image(image).await, Ok(Some(_))) || Box::pin(peers::fetch(ctx, image)).await.is_some() {
@@ -28,9 +40,11 @@ pub async fn pull_all(ctx: &Context, dir: &Path) -> bool {
             if let Err(error) = pulled.unwrap_or_else(|shortage| Err(shortage.to_string())) {
                 tracing::warn!("{}: line {line}: cannot pull {image}: {error}; retrying", path.display());
                 is_done = false;
+                failed.push(path.display().to_string());
             }
         }
     }
+    NOT_PULLED.set_parts(&failed);
     is_done
 }
 

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::config::IssuerConfig;
 use super::keys::Keys;
 use crate::outgoing::{self, Outgoing};
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::tree::{Tree, TreePath};
 
@@ -23,6 +24,13 @@ const REFRESH_EVERY: Duration = Duration::from_secs(600);
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 /// Minimum interval between fetches for unknown key IDs.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+
+static UNREACHABLE: Fault = Fault::warning(
+    "OidcIssuerUnreachable",
+    "the keys of an OIDC issuer cannot be fetched, so its new tokens may be refused",
+    "Check the issuer, its URL and its certificate. The server's log has the error.",
+)
+.after_secs(30);
 
 pub struct Provider {
     issuer: String,
@@ -61,9 +69,14 @@ impl Provider {
     async fn keep_refreshing(&self) {
         loop {
             let next = match self.refresh().await {
-                Ok(()) => REFRESH_EVERY,
+                Ok(()) => {
+                    UNREACHABLE.clear(&self.issuer);
+                    REFRESH_EVERY
+                }
                 Err(why) => {
                     tracing::warn!(issuer = self.issuer, why, "cannot fetch the keys of an OIDC issuer");
+                    // A reload of the configuration may remove the issuer, and end this task.
+                    UNREACHABLE.raise_for(&self.issuer, "", 2 * (RETRY_EVERY + TIMEOUT));
                     RETRY_EVERY
                 }
             };

@@ -10,11 +10,19 @@ use crate::snapshot_state::SnapshotState;
 use crate::state::Position;
 use crate::timeline::Timeline;
 use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
 use skiff_base::seal::SealRef;
 use skiff_base::service::Scope;
 
 /// Minimum amount of written data before the log's compression ratio is used.
 const SHARE_KNOWN_BYTES: u64 = 4 << 20;
+
+static CHECKPOINT_FAILS: Fault = Fault::warning(
+    "CheckpointFails",
+    "the store cannot write a checkpoint, so its log grows",
+    "Check the free space and the disk (`dmesg`).",
+)
+.after_secs(60);
 
 impl Driver {
     pub(super) fn start_checkpoint(&mut self) {
@@ -73,6 +81,7 @@ impl Driver {
     }
 
     pub(super) fn on_checkpoint(&mut self, taken: Result<Position, CheckpointError>) {
+        CHECKPOINT_FAILS.set("", taken.as_ref().err().map(|error| ErrorChain(error).to_string()).as_deref());
         match taken {
             // A snapshot was installed meanwhile.
             Ok(taken) if taken.index < self.node.base().index => self.rewrite_taken(false),

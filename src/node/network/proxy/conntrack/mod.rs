@@ -17,7 +17,15 @@ use ipnet::IpNet;
 use super::model::{Endpoint, Model, Protocol};
 use crate::netlink;
 use crate::nft::Family;
+use skiff_base::health::Fault;
 use skiff_base::service::Scope;
+
+static STALE_FLOWS: Fault = Fault::warning(
+    "StaleUdpFlows",
+    "UDP clients of Services stay with endpoints that are gone",
+    "Load the kernel module `nf_conntrack_netlink`.",
+)
+.after_secs(60);
 
 /// The valid endpoints, by original destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -145,6 +153,7 @@ impl Cleaner {
 
         let former = self.cleaned.take();
         let (deleted, served) = Scope::blocking(move || (delete(&served, former.as_ref(), family), served)).await;
+        STALE_FLOWS.set("", deleted.as_ref().err().map(ToString::to_string).as_deref());
         let has_failed_before = std::mem::replace(&mut self.has_failed, deleted.is_err());
         match deleted {
             Ok(count) => {

@@ -1,0 +1,120 @@
+//! The problems that the other servers and witnesses have found on their own machines, and the clocks that differ.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::problems::{NO_LEADER, REJECTED};
+use super::report::Problem;
+use skiff_cluster::cluster::{ClusterServer, HEALTH, Member};
+use skiff_object::time::human_duration;
+use skiff_object::{ObjectRef, Timestamp, TreePath};
+
+/// A member that is slower is left out, so that the report is not late.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// This is far more than a slow request takes.
+const CLOCK_SKEW_MAX_SECS: i64 = 120;
+
+/// The answer to [`HEALTH`].
+#[derive(Serialize, Deserialize)]
+pub struct Described {
+    pub time: Timestamp,
+    pub problems: Vec<Problem>,
+}
+
+pub struct Answer {
+    name: String,
+    ahead_secs: i64,
+    problems: Vec<Problem>,
+}
+
+/// Asks all `members` at once. A member of an earlier release gives no answer.
+pub async fn ask(server: &ClusterServer, members: &[Member]) -> Vec<Answer> {
+    let answers = join_all(members.iter().map(|member| ask_one(server, member))).await;
+    answers.into_iter().flatten().collect()
+}
+
+async fn ask_one(server: &ClusterServer, member: &Member) -> Option<Answer> {
+    let body = server.peer_client.post_to(&member.address, HEALTH, Bytes::new(), ANSWER_TIMEOUT).await.ok()?;
+    let Described { time, problems } = serde_json::from_slice(&body).ok()?;
+    Some(Answer { name: member.name.clone(), ahead_secs: time.as_secs() - server.api.now().as_secs(), problems })
+}
+
+/// Leaves out what is `known`, such as the expiry of a CA that all members share.
+pub fn problems(answers: Vec<Answer>, known: &[Problem]) -> Vec<Problem> {
+    // The list of servers says who is outside the quorum.
+    let is_new = |problem: &Problem| {
+        ![NO_LEADER, REJECTED].contains(&problem.reason.as_str())
+            && known.iter().all(|it| it.message != problem.message)
+    };
+
+    let mut found = Vec::new();
+    for Answer { name, problems, .. } in answers {
+        found.extend(problems.into_iter().filter(is_new).map(|problem| problem.on("server", &name)));
+    }
+    found
+}
+
+/// Describes each member whose clock differs from that of the server `own`.
+pub fn skews(answers: &[Answer], own: &str) -> Vec<String> {
+    let of_server = |it: &Answer| skew(&format!("server {}", it.name), it.ahead_secs, &format!("server {own}"));
+    answers.iter().filter_map(of_server).collect()
+}
+
+/// A node's Lease has two times of one write: the node's in `renewTime`, and its server's in `managedFields`.
+pub fn skew_of_lease(lease: &ObjectRef) -> Option<String> {
+    let tree = lease.tree();
+    let of_node = Timestamp::parse(tree.text("spec.renewTime"))?;
+    let mut entries = tree.items("metadata.managedFields").iter();
+    let entry = entries.find(|entry| entry.at("fieldsV1.f:spec.f:renewTime").is_some())?;
+    let of_server = Timestamp::parse(entry.text("time"))?;
+    skew(&format!("node {}", lease.key().name()), of_node.as_secs() - of_server.as_secs(), "its server")
+}
+
+/// One wrong clock of a server makes all others differ, so all `skews` are one problem.
+pub fn of_clocks(skews: &[String]) -> Option<Problem> {
+    let more = if skews.len() > 1 { format!(", and {} more clocks differ", skews.len() - 1) } else { String::new() };
+    let remedy = "Set the wrong clock, and keep it right with NTP. Tokens, certificates and schedules depend on it.";
+    Some(Problem::warning("ClocksDiffer", format!("{}{more}", skews.first()?), remedy))
+}
+
+fn skew(machine: &str, ahead_secs: i64, reference: &str) -> Option<String> {
+    let direction = if ahead_secs > 0 { "ahead of" } else { "behind" };
+    let secs = ahead_secs.abs();
+    (secs > CLOCK_SKEW_MAX_SECS)
+        .then(|| format!("the clock of {machine} is {} {direction} that of {reference}", human_duration(secs)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::tree::json;
+    use skiff_object::{Key, Object, Revision};
+
+    #[test]
+    fn a_lease_shows_a_wrong_clock_however_old_it_is() {
+        let skew = |renewed: &str| {
+            let other = json!({"time": "2001-01-01T00:00:00Z", "fieldsV1": {"f:metadata": {}}});
+            let own = json!({"time": "2020-01-01T12:00:00Z", "fieldsV1": {"f:spec": {"f:renewTime": {}}}});
+            let lease = json!({"metadata": {"managedFields": [other, own]}, "spec": {"renewTime": renewed}});
+            skew_of_lease(&Object::new(Key::of("leases", "ns", "a"), Revision(1), lease.to_string().into()))
+        };
+        assert_eq!(skew("2020-01-01T11:59:30.000000Z"), None);
+        assert_eq!(
+            skew("2020-01-01T11:30:00.000000Z").unwrap(),
+            "the clock of node a is 30m behind that of its server"
+        );
+    }
+
+    #[test]
+    fn a_problem_that_all_members_share_is_listed_once() {
+        let shared = || Problem::warning("CertificateExpiring", "the CA expires", "");
+        let theirs =
+            vec![shared(), Problem::error(NO_LEADER, "none", ""), Problem::error("DiskFull", "it is full", "")];
+        let found = problems(vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs }], &[shared()]);
+        let found = Vec::from_iter(found.iter().map(|it| (it.subject.as_str(), it.message.as_str())));
+        assert_eq!(found, [("server/w", "on server w, it is full")]);
+    }
+}
