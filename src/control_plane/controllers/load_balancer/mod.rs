@@ -18,10 +18,11 @@ use self::problems::{NodeReports, Problem};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{Conditions, condition};
 use skiff_client::{Change, EventType, Indexer, ObjectView, Snapshot};
-use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
+use skiff_object::kind::{ENDPOINT_SLICE, INGRESS_CLASS, NODE, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::servicelb::{
-    self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, OBSTACLES_ANNOTATION, OTHER_CONTROLLER, PROBLEM_CONDITION,
+    self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, NODES_POOL, OBSTACLES_ANNOTATION, OTHER_CONTROLLER,
+    POOL_ANNOTATION, PROBLEM_CONDITION,
 };
 use skiff_object::view::{Node, Pod, Service};
 use skiff_object::{Key, ObjectRef, Tree, TreePath, View};
@@ -34,6 +35,7 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&SERVICE, on_service),
         Wake::By(&NODE, on_node),
         Wake::By(&ENDPOINT_SLICE, on_slice),
+        Wake::By(&INGRESS_CLASS, |_, _| wake_if(true)),
         Wake::BySpecialPod(on_pod),
     ],
     reconcile,
@@ -147,10 +149,37 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
                 }
                 Some(pending) => publish(snap, service, ADDRESS_POOL, pending, None, plan),
                 None if is_new && nodes.addresses().next().is_none() => (),
-                None => publish(snap, service, NODE_ADDRESSES, nodes.assign(service), None, plan),
+                None => {
+                    let of_nodes = Vec::from_iter(nodes.addresses());
+                    let assigned = spare_the_ingress(snap, service, &of_nodes).and_then(|()| nodes.assign(service));
+                    publish(snap, service, NODE_ADDRESSES, assigned, None, plan);
+                }
             }
         }
     }
+}
+
+/// A Service that wants an address of its own was never meant to take a port from all sites. One that has the
+/// addresses of the nodes keeps them, since it may be the ingress that its cluster uses.
+fn spare_the_ingress(snap: &Snapshot, service: &ObjectView<Service>, of_nodes: &[IpAddr]) -> Result<(), Pending> {
+    let Some(class) = snap.object(&INGRESS_CLASS.key("", "skiff")) else { return Ok(()) };
+    let has_ports = matches!(servicelb::state(service), Some(NODE_ADDRESSES | nodes::NO_READY_NODE));
+    let wants_nodes = request::pool(service, false).is_some_and(|pool| pool == NODES_POOL);
+    let Some(wanted) = request::unmet(service, of_nodes).filter(|_| !has_ports && !wants_nodes) else { return Ok(()) };
+
+    let setting = |name| class.meta().annotation(name).and_then(|port| port.trim().parse().ok());
+    let of_ingress =
+        [setting("ingress.skiff.io/http-port").unwrap_or(80), setting("ingress.skiff.io/https-port").unwrap_or(443)];
+    let Some(port) = service.spec.ports.iter().find(|port| port.protocol == "TCP" && of_ingress.contains(&port.port))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "The requested {wanted} needs --servicelb-pool, and port {} of the nodes belongs to the ingress. To take that \
+         port from all its sites, annotate the Service with {POOL_ANNOTATION}={NODES_POOL}",
+        port.port
+    );
+    Err(Pending { reason: "PortInUse", message })
 }
 
 fn publish(

@@ -48,9 +48,14 @@ pub fn sharing(service: &ObjectView<Service>) -> Option<Sharing<'_>> {
 
 /// A warning if the Service asks for a pool or for other addresses than those of the nodes, which it got.
 pub fn ignored(service: &ObjectView<Service>, assigned: &[IpAddr]) -> Option<String> {
+    let what = unmet(service, assigned)?;
+    Some(format!("The Service has the addresses of the nodes. The requested {what} needs --servicelb-pool"))
+}
+
+/// Names the pool or the address that the Service asks for, and that is not among `assigned`.
+pub fn unmet(service: &ObjectView<Service>, assigned: &[IpAddr]) -> Option<String> {
     let is_missing = |text: &&str| !text.parse().is_ok_and(|ip: IpAddr| assigned.contains(&ip));
     let address = addresses(service).into_iter().find(is_missing).map(|ip| format!("address {ip:?}"));
     let pool = first(service, &POOL[1..]).map(|name| format!("pool {name:?}"));
-    let what = address.or(pool)?;
-    Some(format!("The Service has the addresses of the nodes. The requested {what} needs --servicelb-pool"))
+    address.or(pool)
 }

@@ -6,7 +6,6 @@ use super::*;
 use crate::runtime::Settings;
 use crate::runtime::plan::Step;
 use crate::testing::snapshot;
-use skiff_object::view::servicelb::POOL_ANNOTATION;
 
 /// Node `nN` at 192.0.2.N.
 fn node(number: u8, marks: &str) -> String {
@@ -228,4 +227,19 @@ fn requested_addresses_are_given_to_others_last() {
 fn without_pools_the_annotations_of_metallb_leave_node_addresses() {
     let web = service("a", 80, "annotations=metallb.io/address-pool:lan");
     check(Some(""), &[node(1, ""), web], &["a NodeAddresses 192.0.2.1"]);
+}
+
+#[test]
+fn a_request_that_cannot_be_met_takes_no_port_from_the_ingress() {
+    let kept = assigned(NODE_ADDRESSES, "192.0.2.9");
+    for (port, marks, expected) in [
+        (80, "spec.loadBalancerIP=192.0.2.200", "a PortInUse"),
+        (443, "annotations=metallb.io/address-pool:lan", "a PortInUse"),
+        (81, "spec.loadBalancerIP=192.0.2.200", "a NodeAddresses 192.0.2.1"),
+        (80, "spec.loadBalancerIP=192.0.2.1", "a NodeAddresses 192.0.2.1"),
+        (80, "spec.loadBalancerIP=192.0.2.200 annotations=skiff.io/address-pool:nodes", "a NodeAddresses 192.0.2.1"),
+        (80, &format!("spec.loadBalancerIP=192.0.2.200 {kept}"), "a NodeAddresses 192.0.2.1"),
+    ] {
+        check(Some(""), &[node(1, ""), "ingressclass skiff".into(), service("a", port, marks)], &[expected]);
+    }
 }
