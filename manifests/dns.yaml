@@ -13,6 +13,7 @@ spec:
   ports:
   - {name: dns, port: 53, protocol: UDP}
   - {name: dns-tcp, port: 53, protocol: TCP}
+  - {name: metrics, port: 9153, protocol: TCP}
 ---
 # Other service proxies reject traffic to a Service without endpoints.
 apiVersion: discovery.k8s.io/v1
@@ -30,6 +31,7 @@ endpoints:
 ports:
 - {name: dns, port: 53, protocol: UDP}
 - {name: dns-tcp, port: 53, protocol: TCP}
+- {name: metrics, port: 9153, protocol: TCP}
 ---
 # Every node reads the ConfigMap that changes its DNS server.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::METRICS_PORT;
 use super::config::CONFIG_MAP;
 use super::server::KIND;
 use super::zone::Zone;
@@ -65,7 +66,8 @@ impl Setup {
             apply(&mut entries, &existing);
         }
         let at = |ip: &IpAddr| {
-            [Protocol::Udp, Protocol::Tcp].map(|protocol| Endpoint { protocol, address: (*ip, self.port).into() })
+            let ports = [(Protocol::Udp, self.port), (Protocol::Tcp, self.port), (Protocol::Tcp, METRICS_PORT)];
+            ports.map(|(protocol, port)| Endpoint { protocol, address: (*ip, port).into() })
         };
         desired.send_replace(Some(Desired { endpoints: self.addresses.iter().flat_map(at).collect(), entries }));
 
@@ -84,6 +86,10 @@ impl Owner for DnsOwner {
     fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error) {
         let address = endpoint.address;
         let port = endpoint.address.port();
+        // Names are resolved all the same, as beside a CoreDNS of the host.
+        if port == METRICS_PORT {
+            return tracing::debug!(%address, %error, "cannot listen for scrapes of the DNS server's metrics");
+        }
         let remedy =
             format!("find the program with `ss -lntup sport = {port}`, and make it listen on its own addresses only");
         self.0.set(REASON, Some(format!("the cluster's DNS cannot listen on {address}: {error}; {remedy}")));

@@ -12,6 +12,7 @@ mod hosts;
 pub mod message;
 pub mod resolver;
 mod rewrite;
+mod scrapes;
 pub mod server;
 mod template;
 pub mod zone;
@@ -21,6 +22,8 @@ use std::net::IpAddr;
 pub const PORT: u16 = 53;
 /// Where the server listens. A rule redirects port 53, which a name server of the host may have on all addresses.
 pub const LISTEN_PORT: u16 = 10_253;
+/// Monitoring expects the metrics of CoreDNS at this port of the Service.
+const METRICS_PORT: u16 = 9153;
 
 /// Whether `name` is `zone` or below it; all names are in the root, which is empty.
 fn in_zone(name: &str, zone: &str) -> bool {

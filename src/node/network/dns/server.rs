@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::config::{self, CONFIG_MAP};
 use super::resolver::{Resolution, Resolver};
+use super::{METRICS_PORT, scrapes};
 use skiff_base::host_files::{RESOLV_CONF, RESOLVED_CONF};
 use skiff_base::metrics;
 use skiff_base::service::{OwnedScope, Scope};
@@ -87,6 +88,10 @@ impl Service for Server {
                 scope.supervise_to_end("dns-udp", state, |(resolver, socket, tasks)| {
                     Box::pin(serve_datagrams(resolver, socket, tasks))
                 });
+            }
+            Protocol::Tcp if endpoint.address.port() == METRICS_PORT => {
+                let listener = TcpListener::from_std(socket.into())?;
+                scope.supervise_with("dns-metrics", listener, |listener| Box::pin(scrapes::serve(listener)));
             }
             Protocol::Tcp => {
                 let state = (resolver, TcpListener::from_std(socket.into())?, self.streams.clone(), tasks);
