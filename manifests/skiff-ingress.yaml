@@ -22,11 +22,34 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:
 subjects:
 - {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:nodes"}
 ---
+# It has to precede the IngressClass: the controller tells an upgraded cluster by a class that is older than this role.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: system:skiff:ingress-traefik
+rules:
+- apiGroups: [traefik.io, traefik.containo.us]
+  resources: [ingressroutes, ingressroutetcps, ingressrouteudps, middlewares, middlewaretcps, serverstransports,
+    serverstransporttcps, tlsoptions, tlsstores, traefikservices]
+  verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: system:skiff:ingress-traefik
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:skiff:ingress-traefik"}
+subjects:
+- {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:nodes"}
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: system:skiff:ingress-controller
 rules:
+- apiGroups: [networking.k8s.io]
+  resources: [ingressclasses]
+  resourceNames: [skiff]
+  verbs: [patch]
 - apiGroups: [networking.k8s.io]
   resources: [ingresses/status]
   verbs: [update]

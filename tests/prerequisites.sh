@@ -118,15 +118,15 @@ install_current_kubectl() {
   fi
 }
 
-# Debian has no helm.
-install_helm() {
-  local dir=$PWD/target/helm
+# install_from_conda PROGRAM PACKAGE: for a program that Debian lacks.
+install_from_conda() {
+  local dir=$PWD/target/$1
   export PATH=$dir/bin:$PATH
-  ! command -v helm >/dev/null || return 0
+  ! command -v "$1" >/dev/null || return 0
 
-  command -v micromamba >/dev/null || { echo "the checks of charts need helm in PATH, or micromamba to install it" >&2; return 1; }
-  echo "installing helm"
-  micromamba create --quiet --yes --prefix "$dir" --channel conda-forge kubernetes-helm
+  command -v micromamba >/dev/null || { echo "the checks need $1 in PATH, or micromamba to install it" >&2; return 1; }
+  echo "installing $1"
+  micromamba create --quiet --yes --prefix "$dir" --channel conda-forge "$2"
 }
 
 # Sets SKIFF_OLD_BINARY, unless it is set, to the last release without child processes.

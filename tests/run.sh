@@ -135,7 +135,7 @@ checks() {
   local targets=("$@") chosen
   [ "${targets[0]:-}" != -j ] || targets=("${targets[@]:2}")
   [ "${targets[0]:-}" != --share ] || targets=("${targets[@]:3}")
-  chosen=${targets[*]:-pressure dashboard acme copies health}
+  chosen=${targets[*]:-pressure dashboard acme copies health homelab}
 
   must install_current_kubectl
   must install_moto
@@ -146,8 +146,9 @@ checks() {
   if [[ $chosen = *health* ]]; then must install_packages prometheus-alertmanager; fi
   if [[ $chosen = *copies* ]]; then
     must install_packages "${copies_packages[@]}"
-    must install_helm
+    must install_from_conda helm kubernetes-helm
   fi
+  if [[ $chosen = *homelab* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
   must has_disk_space
   count isolated env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
   grep -aE '^(WRONG|BROKEN|skip) ' "$reports/log" >>"$reports/notices"

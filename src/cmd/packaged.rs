@@ -21,7 +21,7 @@ use skiff_upgrade as upgrade;
 use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 
 /// Definitions, with the components that all have to be enabled for them.
-static DEFINITIONS: [(&[&Component], Definitions); 4] = [
+static DEFINITIONS: [(&[&Component], Definitions); 5] = [
     (
         &[&UPGRADE_CONTROLLER],
         Definitions { kinds: &[&upgrade::PLAN], schemas: include_str!("../../manifests/definitions/upgrade.yaml") },
@@ -36,6 +36,13 @@ static DEFINITIONS: [(&[&Component], Definitions); 4] = [
     (
         &[&TRAEFIK, &GATEWAY_API],
         Definitions { kinds: &gateway::KINDS, schemas: include_str!("../../manifests/definitions/gateway-api.yaml") },
+    ),
+    (
+        &[&TRAEFIK],
+        Definitions {
+            kinds: &ingress::traefik::KINDS,
+            schemas: include_str!("../../manifests/definitions/traefik.yaml"),
+        },
     ),
     (
         &[&LOCAL_STORAGE],

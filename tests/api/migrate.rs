@@ -32,6 +32,7 @@ scenarios! { "k3s.py":
     images_are_carried_over,
     progress_stays_out_of_the_report,
     workloads_that_would_not_run_are_named,
+    the_ingress_takes_over_from_the_traefik_of_k3s,
     settings_with_which_the_server_would_not_start_are_refused,
     new_volumes_leave_the_directory_of_k3s,
     a_lost_write_ahead_log_is_noticed,

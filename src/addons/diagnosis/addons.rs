@@ -2,6 +2,7 @@
 
 use crate::problem::Problem;
 use crate::reader::{FAILURE_GRACE_SECS, Lookup, Reader, kubectl, mentions, true_condition};
+use skiff_object::kind::INGRESS_CLASS;
 use skiff_object::{Kind, ObjectRef, TreePath};
 
 pub static ADDON: Kind = Kind::fixed("addons.skiff.io", "v1", "Addon", "addons", true);
@@ -41,6 +42,12 @@ pub fn of_chart_config(reader: &Reader<'_>, config: &ObjectRef) -> Option<Proble
     let key = config.key();
     let chart = reader.find(&HELM_CHART, key.namespace(), key.name());
     if reader.age_secs(config) < FAILURE_GRACE_SECS || !matches!(chart, Lookup::Missing) {
+        return None;
+    }
+    // The built-in ingress reads these values, and says at the routes what it cannot follow.
+    if (key.namespace(), key.name()) == ("kube-system", "traefik")
+        && !matches!(reader.find(&INGRESS_CLASS, "", "skiff"), Lookup::Missing)
+    {
         return None;
     }
     let advice = reader.events(config).into_iter().find(|event| event.is_warning).map(|event| event.message);

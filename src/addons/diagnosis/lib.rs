@@ -34,6 +34,7 @@ mod standbys;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod traefik;
 mod traffic;
 mod variables;
 mod workloads;
@@ -60,7 +61,7 @@ use skiff_object::{Kind, ObjectRef, Timestamp};
 const PROBLEMS_MAX: usize = 100;
 
 /// The kinds that can be explained, with kubectl's short names. Causes come before their symptoms.
-static SUBJECTS: [(&Kind, &str); 32] = [
+static SUBJECTS: [(&Kind, &str); 36] = [
     (&NODE, "no"),
     (&POD, "po"),
     (&DEPLOYMENT, "deploy"),
@@ -81,6 +82,10 @@ static SUBJECTS: [(&Kind, &str); 32] = [
     (&GRPC_ROUTE, "grpcroute"),
     (&TLS_ROUTE, "tlsroute"),
     (&TCP_ROUTE, "tcproute"),
+    (&traefik::ROUTES[0], "ingressroute"),
+    (&traefik::ROUTES[1], "ingressroutetcp"),
+    (&traefik::ROUTES[2], "ingressroute"),
+    (&traefik::ROUTES[3], "ingressroutetcp"),
     (&NETWORK_POLICY, "netpol"),
     (&POD_DISRUPTION_BUDGET, "pdb"),
     (&ROLE_BINDING, "rolebinding"),
@@ -220,6 +225,7 @@ fn own_problem(reader: &Reader<'_>, object: &ObjectRef) -> Option<Problem> {
         "services" => routes::of_service(reader, object),
         "ingresses.networking.k8s.io" => routes::of_ingress(reader, object),
         resource if resource.ends_with("routes.gateway.networking.k8s.io") => gateways::of_route(reader, object),
+        resource if traefik::ROUTES.iter().any(|kind| kind.is(resource)) => traefik::of_route(reader, object),
         "networkpolicies.networking.k8s.io" => policies::problem(reader, object),
         "poddisruptionbudgets.policy" => budgets::problem(reader, object),
         resource if resource.ends_with("rolebindings.rbac.authorization.k8s.io") => bindings::problem(reader, object),

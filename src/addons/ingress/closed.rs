@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use crate::settings::contains;
 
 /// What the external backends of one namespace must not connect to.
+#[derive(Clone)]
 pub struct Restriction {
     pub addresses: Arc<ClosedAddresses>,
     pub namespace: String,

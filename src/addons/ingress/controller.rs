@@ -1,5 +1,6 @@
 //! The controller on the leader: writes statuses and events, lets nodes read the Secrets that routes reference, and
-//! keeps the Services that reserve addresses for Gateways.
+//! keeps the Services that reserve addresses for Gateways and IngressClasses. It also publishes what it has decided about
+//! Traefik's formats.
 //!
 //! Its other objects are owned by the packaged IngressClass, so they are collected when the component is disabled.
 
@@ -13,12 +14,13 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 
 use super::rule::Source;
+use super::traefik::{self, state};
 use super::translate::host_claims::unanswered_requests;
 use super::translate::unless_quarantined;
 use super::translate::{
     Inputs, Memo, Network, References, Translation, addresses, has_gateway_api, route_kinds, translate,
 };
-use super::{CLASS, COMPONENT, CONTROLLER, status, traefik_objects};
+use super::{CLASS, COMPONENT, CONTROLLER, status};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, Snapshot};
@@ -77,7 +79,9 @@ struct State {
     certificates: Certificates,
     memo: Memo,
     references: References,
-    addresses: Vec<IpAddr>,
+    has_chart_config: bool,
+    /// Those of the nodes, and those of each IngressClass that has its own.
+    published: Vec<Vec<IpAddr>>,
     /// The served objects, with a hash of revision and status if the stored status was correct.
     served: HashMap<Key, Option<u64>>,
     /// Hashes of the recorded warnings that still apply.
@@ -99,14 +103,17 @@ async fn run(
         &CONFIG_MAP,
         &NETWORK_POLICY,
         &NODE,
-        &ROLE,
-        &ROLE_BINDING,
+        &traefik::CHART_CONFIG,
         &CUSTOM_RESOURCE_DEFINITION,
     ];
-    let mut changes = cache.subscribe(&[&route_kinds()[..], &others, &traefik_objects::kinds()].concat());
+    let mut changes = cache.subscribe(&[&route_kinds()[..], &others, &traefik::INSTALLATION_KINDS].concat());
     let (mut state, mut failures) = (State { certificates, ..State::default() }, 0);
     loop {
-        let _ = tokio::time::timeout(SYNC_TIMEOUT, cache.until(|snap| has_gateway_api(snap).then_some(()))).await;
+        let _ = tokio::time::timeout(
+            SYNC_TIMEOUT,
+            cache.until(|snap| (has_gateway_api(snap) && traefik::has_listed(snap)).then_some(())),
+        )
+        .await;
 
         // Compiling expressions and parsing certificates must not hold up the tasks of this thread.
         let (snap, domain) = (cache.snapshot(), cluster_domain.clone());
@@ -148,8 +155,16 @@ impl State {
         let addresses = |node: &Option<ObjectRef>| node.as_ref().map(status::node_addresses);
         match key.resource() {
             resource if NODE.is(resource) => addresses(&change.before) != addresses(&change.after),
-            resource if ROLE.is(resource) || ROLE_BINDING.is(resource) => key.name() == SECRETS_ROLE,
-            resource if CUSTOM_RESOURCE_DEFINITION.is(resource) => key.name().ends_with(GROUP),
+            resource if traefik::INSTALLATION_KINDS.iter().any(|kind| kind.is(resource)) => {
+                key.name() == SECRETS_ROLE || change.states().any(traefik::may_reveal_traefik)
+            }
+            resource if CUSTOM_RESOURCE_DEFINITION.is(resource) => {
+                key.name().ends_with(GROUP) || key.name().contains(".traefik.")
+            }
+            // The values of the chart can be in any of these.
+            resource if SECRET.is(resource) && self.has_chart_config && key.namespace() == traefik::CHART_NAMESPACE => {
+                true
+            }
             resource if SERVICE.is(resource) && change.states().any(addresses::is_load_balancer) => true,
             _ => self.references.is_affected_by(entry),
         }
@@ -169,22 +184,35 @@ impl State {
             addresses: Some(&addresses),
             enter: &unless_quarantined,
         };
-        let Translation { statuses, mut warnings, references, services, .. } = translate(inputs, &mut self.memo);
+        let Translation { statuses, mut warnings, references, services, mut published, .. } =
+            translate(inputs, &mut self.memo);
         let mut writes = secret_access(snap, &references.secrets);
         writes.extend(gateway_class(snap));
         writes.extend(address_services(snap, services));
         writes.extend(self.statuses(snap, statuses));
 
-        warnings.extend(traefik_objects::warnings(snap));
         if self.certificates == Certificates::Off {
             warnings.extend(unanswered_requests(snap));
         }
+        match state::State::decide(snap) {
+            Some((decided, of_chart)) if decided == state::State::of(snap) => warnings.extend(of_chart),
+            // The translation has followed the former decision, and the write causes another pass.
+            Some((decided, _)) => {
+                writes.push(publication(&decided));
+                warnings.retain(|event| event.reason != "NotServed");
+            }
+            None => (),
+        }
+
         let recorded = std::mem::take(&mut self.warnings);
         warnings.retain(|event| {
             let id = hash((&event.regarding.uid, &event.message));
             self.warnings.insert(id) && !recorded.contains(&id)
         });
-        (self.references, self.addresses) = (references, addresses);
+        self.has_chart_config =
+            snap.object(&traefik::CHART_CONFIG.key(traefik::CHART_NAMESPACE, traefik::CLASS)).is_some();
+        published.push(addresses);
+        (self.references, self.published) = (references, published);
         (writes, warnings)
     }
 
@@ -205,13 +233,18 @@ impl State {
         }
         // Ingresses that moved to another class lose our addresses, unless their controller was faster.
         for mut tree in before.keys().filter_map(|key| snap.object(key)).map(|object| object.tree()) {
-            if tree.at("status") == Some(&status::of_ingress(&self.addresses)) {
+            if self.published.iter().any(|addresses| tree.at("status") == Some(&status::of_ingress(addresses))) {
                 tree.set("status", status::of_ingress(&[]));
                 writes.push(Write::Status(INGRESS.clone(), tree));
             }
         }
         writes
     }
+}
+
+fn publication(decided: &state::State) -> Write {
+    let annotations = json!({state::ANNOTATION: serde_json::to_string(decided).expect("plain values")});
+    Write::Apply(INGRESS_CLASS.clone(), json!({"metadata": {"name": CLASS, "annotations": annotations}}))
 }
 
 /// The writes after which exactly these Services reserve addresses.

@@ -85,6 +85,27 @@ impl Expression {
         self.regexp.groups(text)
     }
 
+    /// Returns the leftmost match, or `None` without running the expression if that could exceed the budget.
+    pub fn find<'t>(&self, text: &'t str, budget: &mut Budget) -> Option<&'t str> {
+        budget.spend(self.cost(text)).then(|| self.regexp.find(text))?
+    }
+
+    /// Returns the offset and the groups of each match, as far as the budget reaches.
+    pub fn all_groups<'t>(&self, text: &'t str, budget: &mut Budget) -> Vec<(usize, Vec<&'t str>)> {
+        let mut all = Vec::new();
+        let mut matches = self.regexp.find_all(text);
+        // One pass finds a match, and another its groups.
+        while budget.spend(2 * self.cost(text))
+            && let Some(whole) = matches.next()
+        {
+            let offset = whole.as_ptr().addr() - text.as_ptr().addr();
+            let searched = if all.is_empty() { text } else { &text[offset..] };
+            let groups = self.regexp.groups(searched).filter(|groups| groups[0] == whole);
+            all.push((offset, groups.unwrap_or_else(|| vec![whole])));
+        }
+        all
+    }
+
     pub fn cost(&self, text: &str) -> u64 {
         self.size * text.len() as u64
     }

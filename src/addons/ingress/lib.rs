@@ -1,4 +1,4 @@
-//! Ingress and Gateway API: a reverse proxy on every node, and a controller on the leader.
+//! Ingress, Gateway API and Traefik's resources: a reverse proxy on every node, and a controller on the leader.
 //!
 //! Both run the same pure function, `translate`, from API objects to a routing table, statuses and warnings. A [`node`]
 //! learns from it which ports and objects the proxy needs, and passes them to the unprivileged [`process`] that serves
@@ -30,7 +30,7 @@ mod template;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod traefik_objects;
+pub mod traefik;
 mod translate;
 mod trust;
 pub mod verdict;
@@ -42,7 +42,7 @@ pub use translate::route_kinds;
 /// Name of the packaged IngressClass and GatewayClass.
 const CLASS: &str = "skiff";
 /// The controller name in classes that skiff serves.
-const CONTROLLER: &str = "skiff.io/ingress";
+pub const CONTROLLER: &str = "skiff.io/ingress";
 /// The ConfigMap with the pending HTTP-01 challenges, as `TOKEN: HOST KEY_AUTHORIZATION`. Every node answers them.
 pub const ACME_CHALLENGES: &str = "skiff-acme-challenges";
 pub const ACME_CHALLENGES_NAMESPACE: &str = "kube-system";

@@ -1,5 +1,8 @@
 //! Compares one request with routes, within a budget.
 
+use std::borrow::Cow;
+use std::net::IpAddr;
+
 use http::request::Parts;
 
 use crate::expression::Budget;
@@ -7,6 +10,7 @@ use crate::path::{self, PathMatch, PathRewrite};
 use crate::rule::{Filter, Rule};
 use crate::spelling::Readings;
 use crate::table::{Condition, Route};
+use crate::traefik::matcher::{self, routing_path};
 
 /// Each of them may ask another service, so a request that needs more is refused.
 const MISSED_MAX: usize = 4;
@@ -16,6 +20,9 @@ pub struct Search<'r, 't> {
     /// Normalized.
     pub path: &'r str,
     head: &'r Parts,
+    peer: IpAddr,
+    /// Computed for the first rule of Traefik.
+    routing_path: Option<Cow<'r, str>>,
     pub budget: Budget,
     /// Whether some route has not matched.
     has_passed: bool,
@@ -25,9 +32,25 @@ pub struct Search<'r, 't> {
     missed: Vec<&'t Rule>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Spelling {
+    Exact,
+    Any,
+}
+
 impl<'r, 't> Search<'r, 't> {
-    pub fn new(host: &'r str, path: &'r str, head: &'r Parts, budget: Budget) -> Self {
-        Self { host, path, head, budget, has_passed: false, readings: None, missed: Vec::new() }
+    pub fn new(host: &'r str, path: &'r str, head: &'r Parts, peer: IpAddr, budget: Budget) -> Self {
+        Self {
+            host,
+            path,
+            head,
+            peer,
+            routing_path: None,
+            budget,
+            has_passed: false,
+            readings: None,
+            missed: Vec::new(),
+        }
     }
 
     /// The first route that matches and may serve the request. Worthless if the budget is exceeded afterwards.
@@ -40,7 +63,10 @@ impl<'r, 't> Search<'r, 't> {
             if self.budget.is_exceeded() {
                 break;
             }
-            if route.path.matches(self.path, &mut self.budget) && self.meets_conditions(route) && may_serve(route) {
+            if route.path.matches(self.path, &mut self.budget)
+                && self.meets_conditions(route, Spelling::Exact)
+                && may_serve(route)
+            {
                 self.spend_for_rule(route);
                 return Some(route);
             }
@@ -56,9 +82,23 @@ impl<'r, 't> Search<'r, 't> {
         None
     }
 
+    /// Returns the first of the `routers` that matches and has a higher priority than `best`, or else `best`.
+    pub fn outrank(
+        &mut self,
+        best: Option<&'t Route>,
+        routers: &'t [Route],
+        may_serve: impl Fn(&Route) -> bool,
+    ) -> Option<&'t Route> {
+        let higher = routers.iter().take_while(|router| best.is_none_or(|best| router.priority > best.priority));
+        self.first(higher, may_serve).or(best)
+    }
+
     /// Whether the request would have got `chosen` with any other path.
     pub fn is_independent_of_path(&self, chosen: &Route) -> bool {
-        !self.has_passed && matches!(&chosen.path, PathMatch::Prefix(prefix) if prefix.is_empty())
+        let reads_path = |condition: &Condition| matches!(condition, Condition::Rule(rule) if rule.reads_path());
+        !self.has_passed
+            && !chosen.conditions.iter().any(reads_path)
+            && matches!(&chosen.path, PathMatch::Prefix(prefix) if prefix.is_empty())
     }
 
     /// The rules whose guards the request has to pass besides those of `chosen`. `None` if there are too many.
@@ -74,11 +114,20 @@ impl<'r, 't> Search<'r, 't> {
         let Some(loose_path) = &route.loose_path else { return false };
         let head = self.head;
         let readings = self.readings.get_or_insert_with(|| Readings::of(head.uri.path()));
-        loose_path.matches(readings, &mut self.budget) && self.meets_conditions(route)
+        loose_path.matches(readings, &mut self.budget) && self.meets_conditions(route, Spelling::Any)
     }
 
-    fn meets_conditions(&mut self, route: &Route) -> bool {
+    fn meets_conditions(&mut self, route: &Route, spelling: Spelling) -> bool {
         route.conditions.iter().all(|condition| match condition {
+            Condition::Rule(rule) => {
+                let head = self.head;
+                let path = self.routing_path.get_or_insert_with(|| routing_path(head.uri.path()));
+                let readings = self.readings.as_ref().filter(|_| spelling == Spelling::Any);
+                rule.matches(
+                    matcher::Request { host: self.host, path, readings, head, peer: self.peer },
+                    &mut self.budget,
+                )
+            }
             Condition::Method(method) => self.head.method == method,
             Condition::Header(name, expected) => self.head.headers.get(name).is_some_and(|value| {
                 self.budget.spend(value.len() as u64)

@@ -15,6 +15,7 @@ use super::owner::ProxyOwner;
 pub use super::owner::{CANNOT_LISTEN, PORT_UNAVAILABLE, UNUSABLE_PORT, cannot_listen_on};
 use super::process::{KIND, Settings};
 use super::server::Reporter;
+use super::traefik::state::State;
 use super::translate::{
     Inputs, Memo, Network, References, Translation, has_gateway_api, route_kinds, translate, unless_quarantined,
 };
@@ -110,7 +111,7 @@ impl Setup {
         // And an Ingress that is served before the Gateways are could answer for their hosts.
         let is_complete = |snap: &Snapshot| {
             let has_classes = snap.has_reached(&GATEWAY_CLASS.resource(), Revision(1));
-            has_gateway_api(snap) && (has_classes || snap.list::<Gateway>("").is_empty())
+            knows_traefik_objects(snap) && has_gateway_api(snap) && (has_classes || snap.list::<Gateway>("").is_empty())
         };
         let _ = tokio::time::timeout(SYNC_TIMEOUT, routes.until(|snap| is_complete(snap).then_some(()))).await;
         // Without the policies, a process that has served a backend all along would close it for a moment.
@@ -205,6 +206,7 @@ impl Setup {
         let selectors = [&INGRESS, &INGRESS_CLASS, &GATEWAY].map(WatchSelector::all).to_vec();
         let cache = Cache::start(scope, self.client.clone(), self.clock.clone(), selectors);
         scope.supervise_with("gateway api", cache.clone(), |cache| Box::pin(watch_gateway_api(cache)));
+        scope.supervise_with("traefik resources", cache.clone(), |cache| Box::pin(watch_traefik_resources(cache)));
         cache
     }
 }
@@ -227,6 +229,22 @@ async fn watch_gateway_api(cache: &Arc<Cache>) {
     for kind in KINDS.into_iter().rev() {
         cache.follow(WatchSelector::all(&served_version(cache.client(), kind).await));
         cache.synced().await;
+    }
+}
+
+fn knows_traefik_objects(snap: &Snapshot) -> bool {
+    State::of(snap).kinds_in_use().all(|kind| snap.has_reached(&kind.resource(), Revision(1)))
+}
+
+/// Watches each resource of Traefik once the leader has seen an object of it.
+async fn watch_traefik_resources(cache: &Arc<Cache>) {
+    let mut classes = cache.subscribe(&[&INGRESS_CLASS]);
+    loop {
+        for kind in State::of(&cache.snapshot()).kinds_in_use() {
+            cache.follow(WatchSelector::all(kind));
+            cache.synced().await;
+        }
+        classes.next().await;
     }
 }
 

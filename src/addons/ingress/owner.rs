@@ -54,10 +54,12 @@ impl ProxyOwner {
         if warning.kind == "Node" {
             return Some(node_reference(&self.node));
         }
-        let kind = route_kinds().into_iter().find(|kind| kind.kind == warning.kind)?;
-        let key = kind.key(&warning.namespace, &warning.name);
-        let entry = self.desired.borrow().as_ref()?.entries.get(key.as_str())?.clone();
-        Some(Reference::to(kind, &Object::new(key, Revision(entry.revision), entry.bytes)))
+        // Traefik has each kind in two groups.
+        route_kinds().into_iter().filter(|kind| kind.kind == warning.kind).find_map(|kind| {
+            let key = kind.key(&warning.namespace, &warning.name);
+            let entry = self.desired.borrow().as_ref()?.entries.get(key.as_str())?.clone();
+            Some(Reference::to(kind, &Object::new(key, Revision(entry.revision), entry.bytes)))
+        })
     }
 }
 

@@ -52,11 +52,15 @@ impl PathMatch {
 
     /// Whether all paths that it matches begin with more than `/`.
     pub fn is_below_root(&self) -> bool {
-        let start = match self {
+        self.start().len() > 1
+    }
+
+    /// Returns the text with which all paths that it matches begin.
+    pub fn start(&self) -> &str {
+        match self {
             Self::Exact(path) | Self::Prefix(path) | Self::Text(path) | Self::Start(path) => path,
             Self::Regex(regex) => regex.start(),
-        };
-        start.len() > 1
+        }
     }
 
     /// The groups of an expression for a path as the client sent it. Its escapes are kept, unless they hide the match.

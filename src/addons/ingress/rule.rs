@@ -13,9 +13,10 @@ use super::auth::Auth;
 use super::closed::Restriction;
 use super::path::PathRewrite;
 use super::snippet::Snippets;
-use super::table::TextMatch;
+use super::table::{Frontend, TextMatch};
 use super::template::Template;
-use super::trust::BackendTls;
+use super::traefik::middleware::{Middleware, Redirect as Redirection, RedirectTarget};
+use super::trust::{BackendTls, TlsOptions};
 use skiff_base::metrics::Histogram;
 use skiff_client::ObjectEvent;
 use skiff_object::kind::INGRESS;
@@ -31,6 +32,8 @@ pub struct Source {
 
 pub struct Rule {
     pub source: Source,
+    /// An Ingress answers only at the addresses of its class.
+    pub frontend: Frontend,
     pub filters: Vec<Filter>,
     pub backends: Vec<Backend>,
     pub policy: Policy,
@@ -55,8 +58,21 @@ pub struct Policy {
     /// Lets requests choose between the first backend and the second, which is a canary.
     pub canary: Option<Arc<Canary>>,
     pub snippets: Snippets,
-    /// Whether the rule of an Ingress is left out for connections with TLS.
-    pub is_plain_only: bool,
+    pub reach: Reach,
+    /// Without these, a request needs to have passed the default options.
+    pub tls_options: Option<Arc<TlsOptions>>,
+    /// Traefik does that before its middlewares see a path.
+    pub cleans_path: bool,
+}
+
+/// Which of the two usual ports serve the rule of an Ingress.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Reach {
+    Both,
+    Plain,
+    Tls,
+    /// It is only for further entry points.
+    Neither,
 }
 
 pub struct Canary {
@@ -85,6 +101,7 @@ pub struct Upstream {
     pub sequence: Sequence,
 }
 
+#[derive(Clone)]
 pub struct External {
     /// With its port.
     pub host: (String, u16),
@@ -120,6 +137,8 @@ pub enum Filter {
     ResponseHeader(HeaderEdit),
     Cors(Arc<Cors>),
     Mirror(Arc<Mirror>),
+    /// Runs after all other filters and after authentication.
+    Middleware(Arc<Middleware>),
 }
 
 /// A redirect to the request's URL with some parts replaced.
@@ -177,7 +196,32 @@ impl Sequence {
 impl Filter {
     /// Whether the filter keeps some clients out.
     pub fn is_guard(&self) -> bool {
-        matches!(self, Self::Respond(_) | Self::Allow(_) | Self::Deny(_) | Self::Auth(_) | Self::RequireTls(_))
+        match self {
+            Self::Middleware(middleware) => middleware.is_guard(),
+            _ => {
+                matches!(self, Self::Respond(_) | Self::Allow(_) | Self::Deny(_) | Self::Auth(_) | Self::RequireTls(_))
+            }
+        }
+    }
+
+    /// Returns whether the filter may answer all requests, so that its backend need not exist.
+    pub fn is_redirect(&self) -> bool {
+        match self {
+            Self::Middleware(middleware) => {
+                matches!(**middleware, Middleware::Redirect(Redirection { target: RedirectTarget::Url(_), .. }))
+            }
+            other => matches!(other, Self::RedirectTo(..)),
+        }
+    }
+
+    pub fn authenticates(&self) -> bool {
+        matches!(self, Self::Auth(_)) || matches!(self, Self::Middleware(middleware) if middleware.authenticates())
+    }
+}
+
+impl Reach {
+    pub fn includes(self, is_tls: bool) -> bool {
+        self == Self::Both || self == if is_tls { Self::Tls } else { Self::Plain }
     }
 }
 
@@ -186,6 +230,11 @@ impl Rule {
     pub fn guards(&self) -> impl Iterator<Item = &Filter> {
         let of_backends = self.backends.iter().flat_map(|backend| &backend.filters);
         self.filters.iter().chain(of_backends).filter(|filter| filter.is_guard())
+    }
+
+    /// Returns whether the rule of an Ingress is served at one of the usual ports.
+    pub fn is_at(&self, frontend: Frontend, is_tls: bool) -> bool {
+        self.frontend == frontend && self.policy.reach.includes(is_tls)
     }
 
     pub fn has_guards(&self) -> bool {
@@ -202,7 +251,11 @@ impl Rule {
     /// Whether more than the backend depends on how the path of a request is read.
     pub fn reads_path(&self) -> bool {
         let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
-        !self.policy.snippets.is_empty() || filters.any(|filter| matches!(filter, Filter::Rewrite(_) | Filter::Auth(_)))
+        let reads_path = |filter: &Filter| match filter {
+            Filter::Middleware(middleware) if matches!(**middleware, Middleware::Path(_)) => true,
+            other => other.authenticates() || matches!(other, Filter::Rewrite(_)),
+        };
+        !self.policy.snippets.is_empty() || filters.any(reads_path)
     }
 
     /// Chooses a backend by weight. `None` if none has a weight.
@@ -228,7 +281,9 @@ impl Default for Policy {
             affinity_cookie: None,
             canary: None,
             snippets: Snippets::default(),
-            is_plain_only: false,
+            reach: Reach::Both,
+            tls_options: None,
+            cleans_path: false,
         }
     }
 }

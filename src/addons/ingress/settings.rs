@@ -6,8 +6,10 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
+use crate::traefik::chart::{Chart, WEB, WEBSECURE};
 use skiff_object::StringMap;
 
+pub const PREFIX: &str = "ingress.skiff.io/";
 /// Of an annotation that is not a list of addresses or origins.
 const VALUE_BYTES_MAX: usize = 4096;
 /// Each variable in a value can grow to the size of a request's head.
@@ -24,6 +26,8 @@ pub struct Settings {
     pub default_certificate: Option<(String, String)>,
     pub has_access_log: bool,
     pub allows_external_names: bool,
+    /// Traefik's resources may name the Services and Middlewares of other namespaces.
+    pub crosses_namespaces: bool,
     /// Peers whose connections start with a PROXY protocol header.
     pub proxy_protocol: Vec<IpNet>,
     /// Peers whose `X-Forwarded-*` headers are trusted.
@@ -33,15 +37,18 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn read(annotations: &mut Annotations<'_>) -> Self {
+    /// The values of Traefik's chart apply where no annotation does.
+    pub fn read(annotations: &mut Annotations<'_>, chart: &Chart) -> Self {
+        let of_chart = |name| chart.entry_points.get(name).and_then(|entry_point| entry_point.port);
         let port = |text: &str| text.parse().map(NonZeroU16::get).map_err(|_| "a port from 1 to 65535");
         let count = |text: &str| text.parse().map(NonZeroUsize::get).map_err(|_| "a positive number");
         Self {
-            http_port: annotations.take("http-port", port).unwrap_or(80),
-            https_port: annotations.take("https-port", port).unwrap_or(443),
+            http_port: annotations.take("http-port", port).or(of_chart(WEB)).unwrap_or(80),
+            https_port: annotations.take("https-port", port).or(of_chart(WEBSECURE)).unwrap_or(443),
             redirects_to_tls: annotations.take("https-redirect", boolean).unwrap_or(false),
             default_certificate: annotations.take("default-certificate", namespaced_name),
-            has_access_log: annotations.take("access-log", boolean).unwrap_or(false),
+            has_access_log: annotations.take("access-log", boolean).unwrap_or(chart.has_access_log),
+            crosses_namespaces: annotations.take("cross-namespace", boolean).unwrap_or(chart.crosses_namespaces),
             allows_external_names: annotations.take("external-names", boolean).unwrap_or(true),
             proxy_protocol: annotations.take_list("proxy-protocol", networks).unwrap_or_default(),
             trusted_proxies: annotations.take_list("trusted-proxies", networks).unwrap_or_default(),
@@ -52,7 +59,7 @@ impl Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self::read(&mut Annotations::default())
+        Self::read(&mut Annotations::default(), &Chart::default())
     }
 }
 

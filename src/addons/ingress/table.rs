@@ -6,15 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderName, Method, StatusCode};
+use ipnet::IpNet;
 
 use super::expression::{Budget, Expression};
 use super::matching::Search;
 use super::path::PathMatch;
 use super::reservation::{Certificate, Reservation};
-use super::rule::{Rule, Source};
-use super::settings::Settings;
+use super::rule::{Filter, Rule, Source};
+use super::settings::{Settings, contains};
 use super::spelling::LooseMatch;
-use super::trust::{ClientValidation, Fingerprint};
+use super::traefik::matcher::Matcher;
+use super::trust::{ClientValidation, Fingerprint, TlsOptions, self_signed};
+use skiff_object::kind::INGRESS_CLASS;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
 /// Certificate authorities fetch this over plain HTTP before a certificate exists.
@@ -25,7 +28,7 @@ pub struct Table {
     pub settings: Settings,
     /// The ports to listen on.
     pub ports: BTreeMap<(u16, Frontend), Port>,
-    /// The addresses that belong to one Gateway each.
+    /// The addresses that belong to one Gateway or IngressClass each.
     pub addresses: BTreeMap<IpAddr, Frontend>,
     /// Routes of Ingresses, which are the same for HTTP and HTTPS.
     pub ingress_routes: HostMap<Vec<Route>>,
@@ -36,6 +39,26 @@ pub struct Table {
     pub reservations: HostMap<Vec<Reservation>>,
     /// By token.
     pub challenges: HashMap<String, Challenge>,
+    /// By port.
+    pub entry_points: BTreeMap<u16, EntryPoint>,
+    /// Only these peers may connect to the shared addresses.
+    pub source_ranges: Option<Vec<IpNet>>,
+    /// The certificates of Traefik's default TLSStore serve all namespaces.
+    pub stored_certificates: HostMap<Arc<DynamicCertificate>>,
+    pub tls_options: HostMap<Arc<TlsOptions>>,
+    pub default_tls_options: Option<Arc<TlsOptions>>,
+}
+
+/// What the values of Traefik's chart say of one port.
+pub struct EntryPoint {
+    /// These precede the filters of every route, except those of Gateways.
+    pub filters: Vec<Filter>,
+    /// The list includes the proxies of the settings.
+    pub trusted_proxies: Vec<IpNet>,
+    /// These peers may send a PROXY protocol header.
+    pub proxy_protocol: Vec<IpNet>,
+    /// Requests are redirected to this port.
+    pub redirects_to: Option<u16>,
 }
 
 /// A pending HTTP-01 challenge.
@@ -53,6 +76,8 @@ pub enum Frontend {
     Shared,
     /// The addresses of the Gateway with this index.
     Dedicated(usize),
+    /// The addresses of the IngressClass with this index.
+    Class(usize),
 }
 
 /// What clients send first.
@@ -78,6 +103,17 @@ pub struct Port {
     pub serves_ingresses: bool,
     /// Listeners of all Gateways.
     pub listeners: HostMap<Listener>,
+    /// The routes of IngressRoutes, and those of Ingresses for a further entry point.
+    pub routers: HostMap<Vec<Route>>,
+    /// The routes of IngressRouteTCPs, by server name.
+    pub streams: HostMap<Stream>,
+}
+
+#[derive(Clone)]
+pub struct Stream {
+    pub rule: Arc<Rule>,
+    pub priority: i64,
+    pub ends_tls: bool,
 }
 
 #[derive(Default)]
@@ -107,6 +143,8 @@ pub struct Route {
     pub conditions: Arc<[Condition]>,
     /// Of the matching routes of a host, the one with the highest precedence wins, then the oldest.
     pub precedence: [usize; 5],
+    /// Traefik's priority orders routers, and decides between a router and an Ingress.
+    pub priority: i64,
     pub rule: Arc<Rule>,
     /// Where else the guards of the rule apply. `None` if it has none.
     pub loose_path: Option<LooseMatch>,
@@ -117,6 +155,7 @@ pub enum Condition {
     Method(Method),
     Header(HeaderName, TextMatch),
     Query(String, TextMatch),
+    Rule(Arc<Matcher>),
 }
 
 #[derive(Clone)]
@@ -131,8 +170,8 @@ pub struct HostMap<T>(HashMap<Box<str>, T>);
 impl Table {
     /// The route for a request, or the status to answer with.
     ///
-    /// Ingress rules with a host come first, then Gateways, then Ingress rules without a host. No Ingress gets a
-    /// host that is reserved against it.
+    /// Ingress rules and routers with a host come first, then Gateways, then those without a host. Only a router
+    /// without a host can win over the first group, by its priority. Nothing gets a host that is reserved against it.
     pub fn route<'t>(
         &'t self,
         local: SocketAddr,
@@ -144,11 +183,14 @@ impl Table {
         let host = search.host;
         let ingresses = port.serves_ingresses.then_some(&self.ingress_routes);
         let certificate = session.map_or(Certificate::Other, |session| self.certificate(port, session));
-        let may_serve = |route: &Route| {
-            (session.is_none() || !route.rule.policy.is_plain_only)
-                && self.reserved_by(host, &route.rule.source, certificate).is_none()
-        };
-        if let Some(route) = ingresses.and_then(|routes| search.first(routes.named(host).flatten(), may_serve)) {
+        let frontend = self.frontend(local);
+        let is_free = |route: &Route| self.reserved_by(host, &route.rule.source, certificate).is_none();
+        let may_serve = |route: &Route| route.rule.is_at(frontend, session.is_some()) && is_free(route);
+        let for_any_host = port.routers.get("").map_or(&[][..], Vec::as_slice);
+
+        let of_ingress = ingresses.and_then(|routes| search.first(routes.named(host).flatten(), may_serve));
+        let named = port.routers.named(host).fold(of_ingress, |best, routers| search.outrank(best, routers, is_free));
+        if let Some(route) = named.and_then(|_| search.outrank(named, for_any_host, is_free)) {
             if session.is_none()
                 && let Some(solver) = port.solver(route, search)
             {
@@ -168,7 +210,8 @@ impl Table {
                 return Ok(route);
             }
         }
-        let route = ingresses.and_then(|routes| search.first(routes.get("")?, may_serve));
+        let of_ingress = ingresses.and_then(|routes| search.first(routes.get("")?, may_serve));
+        let route = search.outrank(of_ingress, for_any_host, is_free);
         self.check_server_name(route.ok_or(StatusCode::NOT_FOUND)?, session, certificate)
     }
 
@@ -215,6 +258,11 @@ impl Table {
         session: Option<&Session>,
         certificate: Certificate,
     ) -> Result<&'t Route, StatusCode> {
+        let options = route.rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref());
+        if options.zip(session).is_some_and(|(options, session)| !options.admits(session.validation)) {
+            return Err(StatusCode::MISDIRECTED_REQUEST);
+        }
+
         let session = session.filter(|_| certificate == Certificate::OfGateway);
         match session.and_then(|session| self.reserved_by(&session.server_name, &route.rule.source, certificate)) {
             Some(_) => Err(StatusCode::MISDIRECTED_REQUEST),
@@ -222,34 +270,122 @@ impl Table {
         }
     }
 
-    /// How to handle a TLS connection for a server name; `None` to close it.
-    pub fn tls(&self, local: SocketAddr, sni: &str) -> Option<Tls> {
+    /// How to handle a TLS connection for a server name, and the options for its handshake; `None` to close it.
+    pub fn tls(&self, local: SocketAddr, sni: &str) -> Option<(Tls, Option<Arc<TlsOptions>>)> {
         let port = self.port(local)?;
-        let ingresses = port.serves_ingresses.then_some(&self.ingress_tls);
-        if let Some(tls) = ingresses.and_then(|_| self.tls_of_ingress(sni)) {
-            return Some(tls.clone());
+        let frontend = self.frontend(local);
+        if let Some(Stream { rule, ends_tls, .. }) = self.stream(port, frontend, sni) {
+            if !ends_tls {
+                return Some((Tls::Stream(None, rule.clone()), None));
+            }
+            let options = rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref());
+            let certificate = self.certificate_for(sni, options)?;
+            return Some((Tls::Stream(Some(certificate), rule.clone()), options.cloned()));
         }
-        match port.listeners.matching(sni).next() {
+
+        let is_shared = port.serves_ingresses || !port.routers.0.is_empty();
+        let http = || {
+            let options = self.tls_options.named(sni).next().or(self.default_tls_options.as_ref());
+            Some((Tls::Http(Some(self.certificate_for(sni, options)?)), options.cloned()))
+        };
+        match self.tls_of_ingress(sni).filter(|_| is_shared) {
+            Some(tls @ Tls::Stream(_, rule)) if port.serves_ingresses && rule.is_at(frontend, true) => {
+                return Some((tls.clone(), None));
+            }
+            Some(_) => return http(),
+            None => (),
+        }
+
+        let tls = match port.listeners.matching(sni).next() {
             Some(listener) if listener.is_stream => {
                 let route = listener.routes.matching(sni).flatten().next()?;
-                Some(Tls::Stream(listener.certificate.clone(), route.rule.clone()))
+                Tls::Stream(listener.certificate.clone(), route.rule.clone())
             }
             Some(Listener { certificate: Some(certificate), validation: Some(validation), .. }) => {
-                Some(Tls::Mutual(certificate.clone(), validation.clone()))
+                Tls::Mutual(certificate.clone(), validation.clone())
             }
-            Some(listener) => Some(Tls::Http(listener.certificate.clone())),
-            None => ingresses.map(|_| Tls::Http(self.default_certificate.clone())),
+            Some(listener) => Tls::Http(listener.certificate.clone()),
+            None => return is_shared.then(http)?,
+        };
+        Some((tls, None))
+    }
+
+    /// Returns `None` if the options refuse a name without a certificate of its own.
+    fn certificate_for(&self, sni: &str, options: Option<&Arc<TlsOptions>>) -> Option<Arc<DynamicCertificate>> {
+        let own = match self.tls_of_ingress(sni) {
+            Some(Tls::Http(Some(own))) => Some(own),
+            _ => self.stored_certificates.named(sni).next(),
+        };
+        if own.is_none() && options.is_some_and(|options| options.needs_known_name) {
+            return None;
         }
+        own.or(self.default_certificate.as_ref()).cloned().or_else(|| self_signed().ok())
+    }
+
+    /// As in Traefik, an IngressRouteTCP gets no name that has a route for HTTPS.
+    fn stream<'t>(&self, port: &'t Port, frontend: Frontend, sni: &str) -> Option<&'t Stream> {
+        let for_any_name = || port.streams.get("").filter(|_| port.listeners.matching(sni).next().is_none());
+        let stream = port.streams.named(sni).next().or_else(for_any_name)?;
+
+        let mut ingresses = self.ingress_routes.named(sni).flatten().filter(|_| port.serves_ingresses);
+        let is_taken = port.routers.named(sni).next().is_some()
+            || ingresses.any(|route| route.rule.is_at(frontend, true))
+            || self.reserved_by(sni, &stream.rule.source, Certificate::Other).is_some();
+        (!is_taken).then_some(stream)
     }
 
     /// Where to relay a connection to a TCP listener.
     pub fn tcp(&self, local: SocketAddr) -> Option<Arc<Rule>> {
-        Some(self.port(local)?.listeners.get("")?.routes.get("")?.first()?.rule.clone())
+        let port = self.port(local)?;
+        let of_gateway = || Some(&port.listeners.get("")?.routes.get("")?.first()?.rule);
+        of_gateway().or(port.streams.get("").map(|stream| &stream.rule)).cloned()
     }
 
     /// The port that serves connections to this address.
     pub fn port(&self, local: SocketAddr) -> Option<&Port> {
-        self.ports.get(&(local.port(), self.addresses.get(&local.ip()).copied().unwrap_or_default()))
+        self.ports.get(&(local.port(), self.frontend(local)))
+    }
+
+    fn frontend(&self, local: SocketAddr) -> Frontend {
+        self.addresses.get(&local.ip()).copied().unwrap_or_default()
+    }
+
+    pub fn entry_point(&self, local: SocketAddr) -> Option<&EntryPoint> {
+        self.entry_points.get(&local.port()).filter(|_| !matches!(self.frontend(local), Frontend::Dedicated(_)))
+    }
+
+    /// Returns the filters of the HTTPS port for a plain request that was spared its redirect there: a proxy has ended
+    /// TLS, or the path is that of a challenge. Fails if that port would need a client certificate.
+    pub fn filters_of_skipped_port(
+        &self,
+        local: SocketAddr,
+        route: &Route,
+        is_tls: bool,
+    ) -> Result<&[Filter], StatusCode> {
+        let rule = &route.rule;
+        let required = rule.filters.iter().find_map(|filter| match filter {
+            Filter::RequireTls(port) if is_tls => Some(*port),
+            _ => None,
+        });
+        let is_redirect = *rule.source.kind == INGRESS_CLASS;
+        let skipped = self.entry_point(local).and_then(|it| it.redirects_to).or(required);
+        let Some(port) = skipped.filter(|_| !is_redirect && !route.path.start().starts_with(ACME_PATH)) else {
+            return Ok(&[]);
+        };
+
+        if rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref()).is_some_and(|it| !it.admits(None)) {
+            return Err(StatusCode::FORBIDDEN);
+        }
+        Ok(self.entry_points.get(&port).map_or(&[], |it| &it.filters))
+    }
+
+    pub fn trusted_proxies(&self, local: SocketAddr) -> &[IpNet] {
+        self.entry_point(local).map_or(&self.settings.trusted_proxies, |entry_point| &entry_point.trusted_proxies)
+    }
+
+    pub fn accepts(&self, local: SocketAddr, peer: IpAddr) -> bool {
+        let ranges = self.source_ranges.as_ref().filter(|_| self.frontend(local) == Frontend::Shared);
+        ranges.is_none_or(|ranges| contains(ranges, peer))
     }
 
     /// The first object that needs a port, at any address.
@@ -265,11 +401,21 @@ impl Table {
         for routes in hosts.flat_map(|hosts| hosts.0.values_mut()) {
             routes.sort_by_key(|route| std::cmp::Reverse(route.precedence));
         }
+        for routers in self.ports.values_mut().flat_map(|port| port.routers.0.values_mut()) {
+            routers.sort_by_key(|route| std::cmp::Reverse(route.priority));
+        }
     }
 
     /// The port with this key, added if it is new. `None` if it already serves another protocol.
     pub fn open(&mut self, key: (u16, Frontend), protocol: PortProtocol, source: &Source) -> Option<&mut Port> {
-        let new = || Port { protocol, source: source.clone(), serves_ingresses: false, listeners: HostMap::default() };
+        let new = || Port {
+            protocol,
+            source: source.clone(),
+            serves_ingresses: false,
+            listeners: HostMap::default(),
+            routers: HostMap::default(),
+            streams: HostMap::default(),
+        };
         Some(self.ports.entry(key).or_insert_with(new)).filter(|port| port.protocol == protocol)
     }
 }
@@ -295,12 +441,19 @@ impl Port {
 impl Route {
     /// A route for everything that no other route of its host matches.
     pub fn fallback(rule: Arc<Rule>) -> Self {
-        Self { path: PathMatch::prefix("/"), conditions: Arc::default(), precedence: [0; 5], rule, loose_path: None }
+        Self {
+            path: PathMatch::prefix("/"),
+            conditions: Arc::default(),
+            precedence: [0; 5],
+            priority: i64::MIN,
+            rule,
+            loose_path: None,
+        }
     }
 
     /// A route that comes before all others of its host.
     pub fn overriding(rule: Arc<Rule>) -> Self {
-        Self { precedence: [usize::MAX; 5], ..Self::fallback(rule) }
+        Self { precedence: [usize::MAX; 5], priority: i64::MAX, ..Self::fallback(rule) }
     }
 }
 

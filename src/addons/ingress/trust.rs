@@ -13,6 +13,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use skiff_security::Identity;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::tls::{self, ChainVerifier, Roots};
 
@@ -20,6 +21,13 @@ pub type Fingerprint = [u8; 16];
 
 static SYSTEM_ROOTS: LazyLock<Result<Arc<Bundle>, String>> =
     LazyLock::new(|| tls::system_roots().map(Bundle::new).map_err(|error| error.to_string()));
+
+static SELF_SIGNED: LazyLock<Result<Arc<DynamicCertificate>, String>> = LazyLock::new(|| {
+    let made = rcgen::generate_simple_self_signed(["default.ingress.invalid".to_owned()])
+        .map_err(|error| error.to_string())?;
+    let identity = Identity { certificate: made.cert.pem(), key: made.signing_key.serialize_pem() };
+    DynamicCertificate::new(identity).map_err(|error| error.to_string())
+});
 
 /// How to connect to a backend with TLS.
 pub struct BackendTls {
@@ -53,6 +61,28 @@ pub struct ClientValidation {
     bundle: Arc<Bundle>,
     /// Whether clients without a valid certificate are admitted too.
     is_optional: bool,
+}
+
+/// What a TLSOption of Traefik demands of a handshake.
+#[derive(Default)]
+pub struct TlsOptions {
+    pub validation: Option<Arc<ClientValidation>>,
+    pub needs_version_13: bool,
+    /// A server name without a certificate is refused.
+    pub needs_known_name: bool,
+    /// The options are not understood, so no client passes.
+    pub is_closed: bool,
+}
+
+impl TlsOptions {
+    pub fn required_client(&self) -> Option<Fingerprint> {
+        self.validation.as_ref().map(|validation| validation.id)
+    }
+
+    /// `passed` is the validation of a handshake, which may have been for another host.
+    pub fn admits(&self, passed: Option<Fingerprint>) -> bool {
+        !self.is_closed && self.required_client().is_none_or(|required| passed == Some(required))
+    }
 }
 
 impl Bundle {
@@ -125,6 +155,11 @@ impl ClientValidation {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(config)
     }
+}
+
+/// Returns the certificate for hosts that have no other.
+pub fn self_signed() -> io::Result<Arc<DynamicCertificate>> {
+    SELF_SIGNED.clone().map_err(io::Error::other)
 }
 
 pub fn fingerprint(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Fingerprint {

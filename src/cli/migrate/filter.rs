@@ -47,6 +47,18 @@ const RULES: &[(&str, Condition, &str)] = &[
     (METRICS_API, METRICS, REPLACED),
 ];
 
+pub const TRAEFIK_CHART: &str = "helmcharts.helm.cattle.io/kube-system/traefik";
+const BY_INGRESS: &str = "replaced by the built-in ingress";
+/// The definitions stay with the chart `traefik-crd`, since its removal would delete the user's routes.
+const TRAEFIK_RULES: &[(&str, Condition, &str)] = &[
+    (TRAEFIK_CHART, Always, BY_INGRESS),
+    ("deployments.apps/kube-system/traefik", Always, BY_INGRESS),
+    ("daemonsets.apps/kube-system/traefik", Always, BY_INGRESS),
+    ("services/kube-system/traefik", Always, BY_INGRESS),
+    ("ingressroutes.traefik.io/kube-system/traefik-dashboard", Always, BY_INGRESS),
+    ("ingressroutes.traefik.containo.us/kube-system/traefik-dashboard", Always, BY_INGRESS),
+];
+
 /// Finalizers of controllers inside k3s and k0s. Nothing would remove them, so deletions would never finish.
 const FINALIZERS: &[(Distribution, &str)] = &[
     (Distribution::K3s, "wrangler.cattle.io/node"),
@@ -61,11 +73,23 @@ const LOAD_BALANCER_FINALIZER: &str = "service.kubernetes.io/load-balancer-clean
 
 /// Removes the objects that match a rule, and their dependents.
 pub fn remove_replaced(objects: &mut Objects) -> Findings {
+    remove_matching(objects, RULES)
+}
+
+/// Returns the objects without the Traefik that k3s has packaged, and what was removed. Returns `None` if there is none.
+pub fn without_packaged_traefik(objects: &Objects) -> Option<(Objects, Findings)> {
+    objects.get(TRAEFIK_CHART).filter(|chart| Packaged(&["traefik"]).holds(&chart.tree()))?;
+    let mut rest = objects.clone();
+    let removed = remove_matching(&mut rest, TRAEFIK_RULES);
+    Some((rest, removed))
+}
+
+fn remove_matching(objects: &mut Objects, rules: &[(&str, Condition, &'static str)]) -> Findings {
     let mut pending = Vec::new();
     let mut dependents: HashMap<String, Vec<String>> = HashMap::new();
     for (key, object) in objects.iter() {
         let is_named = |pattern: &str| key == pattern || (pattern.ends_with('/') && key.starts_with(pattern));
-        let rule = RULES.iter().find(|(pattern, condition, _)| is_named(pattern) && condition.holds(&object.tree()));
+        let rule = rules.iter().find(|(pattern, condition, _)| is_named(pattern) && condition.holds(&object.tree()));
         pending.extend(rule.map(|(.., reason)| (key.clone(), *reason)));
         if let [owner] = object.tree().items("metadata.ownerReferences") {
             dependents.entry(owner.text("uid").to_owned()).or_default().push(key.clone());

@@ -129,6 +129,7 @@ impl Plan {
         plan.source_data_dir = plan.flags.last("data-dir").map(str::to_owned);
         plan.files = source.credentials(&plan.flags, &mut plan.warnings)?;
         settings::add_networks(&mut plan.flags, &plan.objects);
+        traefik::take_over(&mut plan, source);
         plan.check(source)?;
         plan.add_registries(source)?;
         plan.warnings.extend(node_passwords::check(&plan.objects, plan.flags.last("node-name").unwrap_or_default()));
@@ -138,7 +139,7 @@ impl Plan {
         if !plan.unreadable.is_empty() {
             plan.changed = gaps::keep_dependents(&mut plan.objects);
         }
-        plan.omitted = filter::remove_replaced(&mut plan.objects);
+        plan.omitted.extend(filter::remove_replaced(&mut plan.objects));
         plan.changed.extend(filter::remove_finalizers(&mut plan.objects, source.distribution, has_servicelb));
         plan.keep_skipped_off(source);
         settings::translate(&mut plan.flags, source.distribution, &plan.objects);

@@ -91,6 +91,10 @@ impl Ingress {
     }
 }
 
+fn has_verdict(object: &ObjectRef) -> bool {
+    skiff_ingress::traefik::route_kinds().chain([&INGRESS]).any(|kind| kind.is(object.key().resource()))
+}
+
 /// A message, if no node can open this port of the ingress.
 fn closed_everywhere(state: &State, port: u16) -> Option<String> {
     let words = cannot_listen_on(port);
@@ -164,8 +168,8 @@ impl View {
             let mut objects = self.objects(&state);
             objects.observed.refusals = refusals;
 
-            let has_ingresses = objects.lists.iter().any(|(kind, all)| **kind == INGRESS && !all.is_empty());
-            let concerns_ingresses = has_ingresses && subject.as_ref().is_none_or(|it| INGRESS.is(it.key().resource()));
+            let has_ingresses = objects.lists.iter().any(|(_, all)| all.first().is_some_and(has_verdict));
+            let concerns_ingresses = has_ingresses && subject.as_ref().is_none_or(has_verdict);
             // Verdicts repeat the Events of the Ingresses, which may name Secrets and objects of other namespaces.
             if let Some(ingress) = ingress.filter(|_| concerns_ingresses && self.readable.contains(&&EVENT)) {
                 objects.verdicts = ingress.verdicts(&state, now);

@@ -51,8 +51,8 @@ pub fn internal_package(group: &str) -> &str {
 pub fn advice_for_unknown(api_version: &str) -> &'static str {
     match api_version.split('/').next() {
         Some("traefik.io" | "traefik.containo.us") => {
-            ": the built-in ingress replaces Traefik, and does not read its custom resources. To run Traefik itself, \
-             start the servers with --disable traefik and install its chart, as docs/tasks/ingress.md shows"
+            ": the built-in ingress defines Traefik's resources in the version v1alpha1, unless the servers have \
+             --disable traefik. Then install Traefik's chart, as docs/tasks/traefik.md shows"
         }
         _ => "",
     }

@@ -118,7 +118,8 @@ impl Served {
         let built_in = |group: &Group| super::RESOURCES.iter().position(|def| def.group == group.name);
         self.groups.sort_by_cached_key(|group| {
             let place = if is_custom(group) { usize::MAX } else { built_in(group).unwrap_or(usize::MAX) };
-            (place, group.name.clone())
+            // kubectl takes the first group that has a kind, and both groups of Traefik are packaged.
+            (place, group.name == "traefik.containo.us", group.name.clone())
         });
         self.index = self.groups.iter().enumerate().map(|(at, group)| (group.name.clone(), at)).collect();
         self

@@ -27,7 +27,8 @@ from common import (
 
 K3S = "var/lib/rancher/k3s"
 PREFIXES = {"Node": "minions", "Ingress": "ingress", "IngressRoute": "traefik.io/ingressroutes", "StorageClass": "storageclasses",
-            "RuntimeClass": "runtimeclasses"}
+            "RuntimeClass": "runtimeclasses", "IngressClass": "ingressclasses", "HelmChart": "helm.cattle.io/helmcharts",
+            "CustomResourceDefinition": "apiextensions.k8s.io/customresourcedefinitions"}
 
 
 def item(version: str, kind: str, path: str, meta: dict[str, Any] | None = None, **fields: Any) -> tuple[str, bytes]:
@@ -177,7 +178,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
         item("node.k8s.io/v1", "RuntimeClass", "odd", handler="odd"),
         item("v1", "Pod", "a/vpn", spec={"runtimeClassName": "odd", "securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward"}]}}),
         item("v1", "Pod", "a/vip-other", {"annotations": {"kubernetes.io/config.mirror": "x"}}),
-        item("traefik.io/v1alpha1", "IngressRoute", "a/route"),
+        item("traefik.io/v1alpha1", "IngressRoute", "a/route", spec={"routes": [{"match": "Host(`a`)", "novel": 1}]}),
         *(item("apps/v1", "Deployment", f"a/nas-{number:02}", spec=template(**ceph)) for number in range(12)),
     ]
     root, data = killed_k3s(work, *items)
@@ -191,7 +192,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
     assert len(found.pop("needs volumes of type cephfs")) == 12
     assert found == {
         "is a static pod: copy its file to agent/pod-manifests on its node": ["pods/a/vip-other", "pods/default/vip-edge"],
-        "needs Traefik's custom resources": ["ingressroutes.traefik.io/a/route"],
+        "needs Traefik: spec.routes[0].novel is not supported; its requests get status 503": ["ingressroutes.traefik.io/a/route"],
         "needs the runtime handler odd": ["pods/a/vpn"],
         "needs --allowed-unsafe-sysctls net.ipv4.ip_forward": ["pods/a/vpn"],
         "needs volumes of type fc": ["deployments.apps/a/web"],
@@ -201,6 +202,39 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
     traefik = item("apps/v1", "Deployment", "kube-system/traefik", spec=template("rancher/mirrored-library-traefik:3"))
     report = migrate(*killed_k3s(work / "kept", traefik, item("traefik.io/v1alpha1", "IngressRoute", "a/route")), "--dry-run")
     assert "ingressroutes.traefik.io/a/route" in report["warnings"][0], report
+
+
+def the_ingress_takes_over_from_the_traefik_of_k3s(work: Path) -> None:
+    def source(name: str, **route: Any) -> tuple[Path, Path]:
+        version = {"name": "v1alpha1", "served": True, "storage": True,
+                   "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}
+        names = {"plural": "ingressroutes", "singular": "ingressroute", "kind": "IngressRoute", "listKind": "IngressRouteList"}
+        pod = {"containers": [{"name": "traefik", "image": "rancher/mirrored-library-traefik:3"}]}
+        packaged = {"annotations": {"objectset.rio.cattle.io/owner-name": "traefik"}, "creationTimestamp": "2020-01-01T00:00:00Z"}
+        return killed_k3s(
+            work / name,
+            item("v1", "Namespace", "kube-system", {"creationTimestamp": "2020-01-01T00:00:00Z"}),
+            item("apps/v1", "Deployment", "hub/own-proxy", spec={"template": {"spec": pod}}),
+            item("apiextensions.k8s.io/v1", "CustomResourceDefinition", "ingressroutes.traefik.io",
+                 spec={"group": "traefik.io", "scope": "Namespaced", "names": names, "versions": [version]}),
+            item("helm.cattle.io/v1", "HelmChart", "kube-system/traefik", packaged),
+            item("apps/v1", "Deployment", "kube-system/traefik", spec={"template": {"spec": pod}}),
+            item("networking.k8s.io/v1", "IngressClass", "traefik", spec={"controller": "traefik.io/ingress-controller"}),
+            item("traefik.io/v1alpha1", "IngressRoute", "default/site", spec={"routes": [{"match": "Host(`a.test`)"} | route]}))
+
+    report = migrate(*source("kept", novel=1), "--dry-run")
+    assert "needed by ingressroutes.traefik.io/default/site: spec.routes[0].novel" in report["warnings"][0], report
+    assert "traefik" in report["settings"]["disable"], report
+
+    root, data = source("replaced")
+    assert "takes over from Traefik" in migrate(root, data)["warnings"][0]
+    with server(data) as port:
+        api, classes = admin(port, data), "/apis/networking.k8s.io/v1/ingressclasses"
+        until("the leader has seen the route", lambda: b'"resources\\":[\\"ingressroutes' in api.send("GET", f"{classes}/skiff")[1])
+        assert json.loads(api.get(f"{classes}/skiff")["metadata"]["annotations"]["traefik.skiff.io/state"])["servesResources"]
+        assert api.get(f"{classes}/traefik")["spec"]["controller"] == "skiff.io/ingress"
+        assert api.get("/apis/traefik.io/v1alpha1/namespaces/default/ingressroutes/site")["spec"]["routes"]
+        assert [it["metadata"]["name"] for it in api.get("/apis/apps/v1/deployments")["items"]] == ["own-proxy"]
 
 
 def image_archive(name: str) -> tuple[bytes, str]:

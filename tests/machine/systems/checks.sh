@@ -15,7 +15,7 @@ if [ "${1:-}" = -j ]; then jobs=$2; shift 2; fi
 cd "$SOURCES"
 # shellcheck source=tests/prerequisites.sh
 . tests/prerequisites.sh
-install_helm
+install_from_conda helm kubernetes-helm
 shim=${SKIFF_RUNTIME_SHIM:-$(./build.sh shim)}
 
 SKIFF_VM_MEMORY=${SKIFF_VM_MEMORY:-4096} start 1 checks

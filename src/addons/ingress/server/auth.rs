@@ -178,7 +178,7 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    async fn accept(
+    pub async fn accept(
         &self,
         auth: &BasicAuth,
         authorization: Option<&HeaderValue>,
@@ -211,9 +211,14 @@ impl Passwords {
 
 /// The stored hash of the request's user, and the password that it sent.
 fn credentials(auth: &BasicAuth, authorization: &HeaderValue) -> Option<(String, Vec<u8>)> {
+    let (user, password) = user_and_password(authorization)?;
+    Some((auth.users.get(&user)?.clone(), password))
+}
+
+pub fn user_and_password(authorization: &HeaderValue) -> Option<(String, Vec<u8>)> {
     let value = authorization.to_str().ok()?;
     let (_, encoded) = value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
     let mut parts = decoded.splitn(2, |byte| *byte == b':');
-    Some((auth.users.get(str::from_utf8(parts.next()?).ok()?)?.clone(), parts.next()?.to_vec()))
+    Some((str::from_utf8(parts.next()?).ok()?.to_owned(), parts.next()?.to_vec()))
 }

@@ -14,10 +14,11 @@ use tokio::time::{Instant, Sleep};
 
 use super::super::rule::{Policy, Upstream};
 use super::forward::ForwardError;
+use super::middlewares::compress::Gzip;
 use super::pool::Lease;
 use super::report::RequestRecord;
 
-type Polled = Poll<Option<Result<Frame<Bytes>, ForwardError>>>;
+pub type Polled = Poll<Option<Result<Frame<Bytes>, ForwardError>>>;
 
 /// A request body: in memory, so that it can be sent again, or streamed.
 pub type RequestBody = Either<Full<Bytes>, Upload>;
@@ -56,6 +57,7 @@ pub struct Download {
 /// A response body. The request is recorded when it is dropped.
 pub struct ResponseBody {
     pub content: Either<Full<Bytes>, Download>,
+    pub gzip: Option<Box<Gzip>>,
     pub record: RequestRecord,
 }
 
@@ -160,10 +162,11 @@ impl Body for ResponseBody {
     type Error = ForwardError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let Self { content, record } = self.get_mut();
-        let polled = match content {
-            Either::Left(text) => Pin::new(text).poll_frame(cx).map_err(|never| match never {}),
-            Either::Right(download) => Pin::new(download).poll_frame(cx),
+        let Self { content, gzip, record } = self.get_mut();
+        let polled = match (&mut *content, gzip) {
+            (Either::Left(text), _) => Pin::new(text).poll_frame(cx).map_err(|never| match never {}),
+            (Either::Right(download), Some(gzip)) => gzip.poll_frame(download, cx),
+            (Either::Right(download), None) => Pin::new(download).poll_frame(cx),
         };
         match (&polled, content) {
             (Poll::Ready(Some(Ok(frame))), _) => record.bytes += len(frame),
@@ -174,11 +177,11 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.content.is_end_stream()
+        self.gzip.is_none() && self.content.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.content.size_hint()
+        if self.gzip.is_some() { SizeHint::new() } else { self.content.size_hint() }
     }
 }
 

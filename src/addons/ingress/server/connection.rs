@@ -12,9 +12,9 @@ use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::super::rule::Rule;
+use super::super::rule::{Filter, Rule};
 use super::super::settings::contains;
-use super::super::table::{PortProtocol, Session, Tls};
+use super::super::table::{EntryPoint, PortProtocol, Session, Tls};
 use super::escaping::Escaping;
 use super::tls::Hello;
 use super::{Executor, HEAD_BYTES_MAX, Server, filters, forward, headers, proxy_protocol, request};
@@ -81,7 +81,14 @@ async fn handshake(
 ) -> io::Result<(Connection, Stream, Option<Relay>)> {
     let (mut peer, mut local) = (stream.peer_addr()?.ip().to_canonical(), stream.local_addr()?);
     local.set_ip(local.ip().to_canonical());
-    if contains(&server.table.load().settings.proxy_protocol, peer) {
+    let no_route = || io::Error::other("no route for the address or the server name");
+    if !server.table.load().accepts(local, peer) {
+        return Err(io::Error::other("the peer is not in the source ranges"));
+    }
+
+    let may_announce = server.table.load().entry_point(local).is_some_and(|it| contains(&it.proxy_protocol, peer));
+    let must_announce = contains(&server.table.load().settings.proxy_protocol, peer);
+    if must_announce || (may_announce && proxy_protocol::is_next(&stream).await?) {
         let client = proxy_protocol::read(&mut stream).await.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData {
                 server.reporter.invalid_request(peer, error);
@@ -92,7 +99,6 @@ async fn handshake(
             place.identify(Class::Anonymous, Source::address(peer));
         }
     }
-    let no_route = || io::Error::other("no route for the address or the server name");
     let protocol = server.table.load().port(local).ok_or_else(no_route)?.protocol;
     let peer_text = headers::address(peer);
     let port_text = local.port().into();
@@ -106,13 +112,17 @@ async fn handshake(
         PortProtocol::Tls => Hello::read(&mut stream).await?,
     };
     let server_name = hello.server_name();
-    let tls = connection.server.table.load().tls(local, &server_name).ok_or_else(no_route)?;
+    let (tls, options) = connection.server.table.load().tls(local, &server_name).ok_or_else(no_route)?;
+    if options.as_ref().is_some_and(|it| it.is_closed || (it.needs_version_13 && !hello.offers_version_13())) {
+        return Err(io::Error::other("the TLS options refuse the client"));
+    }
     let (certificate, validation, relay) = match tls {
         Tls::Stream(None, rule) => return Ok((connection, Box::new(stream), Some((rule, hello.bytes)))),
         Tls::Stream(certificate, rule) => (certificate, None, Some((rule, Vec::new()))),
         Tls::Http(certificate) => (certificate, None, None),
         Tls::Mutual(certificate, validation) => (Some(certificate), Some(validation), None),
     };
+    let validation = validation.or_else(|| options?.validation.clone());
     let protocols = if relay.is_none() { HTTP_PROTOCOLS } else { &[] };
     let stream = hello.terminate(stream, certificate, validation.as_deref(), protocols).await?;
     connection.session = Some(Session { server_name, validation: validation.map(|passed| passed.id) });
@@ -120,7 +130,10 @@ async fn handshake(
 }
 
 async fn relay(connection: &Connection, client: Stream, (rule, read): Relay) -> io::Result<()> {
-    let is_allowed = rule.filters.iter().all(|filter| filters::refusal(filter, connection.peer).is_none());
+    // The middlewares of an entry point are for HTTP, but a closed entry point serves nothing.
+    let closes = |entry_point: &EntryPoint| matches!(entry_point.filters[..], [Filter::Respond(_)]);
+    let is_open = !connection.server.table.load().entry_point(connection.local).is_some_and(closes);
+    let is_allowed = is_open && rule.filters.iter().all(|filter| filters::refusal(filter, connection.peer).is_none());
     let Some(Ok(upstream)) = rule.backend().filter(|_| is_allowed).map(|backend| &backend.upstream) else {
         return Ok(());
     };

@@ -17,7 +17,9 @@ use super::super::template::Values;
 use super::auth::Check;
 use super::headers::Origin;
 use super::links::Visit;
+use super::middlewares::{self, Pipeline};
 use super::{cors, headers};
+use crate::traefik::middleware::Middleware;
 
 /// What filters leave to be done.
 #[derive(Default)]
@@ -25,6 +27,7 @@ pub struct Effects {
     pub response_edits: Vec<HeaderEdit>,
     /// Run after all filters, unless one of them answers the request.
     pub checks: Vec<Check>,
+    pub pipeline: Pipeline,
     pub mirrors: Vec<Arc<Upstream>>,
     pub of_snippets: Edits,
     /// Of the answer of a snippet, or to a challenge.
@@ -44,14 +47,18 @@ pub fn refusal(filter: &Filter, client: IpAddr) -> Option<StatusCode> {
     match filter {
         Filter::Respond(status) => Some(*status),
         // Only HTTP requests can be authenticated.
-        Filter::Auth(_) => Some(StatusCode::UNAUTHORIZED),
+        _ if filter.authenticates() => Some(StatusCode::UNAUTHORIZED),
+        Filter::Middleware(middleware) => match &**middleware {
+            Middleware::AllowList(list) if !middlewares::admits(list, &HeaderMap::new(), client) => Some(list.status),
+            _ => None,
+        },
         Filter::Allow(networks) if !contains(networks, client) => Some(StatusCode::FORBIDDEN),
         Filter::Deny(networks) if contains(networks, client) => Some(StatusCode::FORBIDDEN),
         _ => None,
     }
 }
 
-fn edit(headers: &mut HeaderMap, edit: HeaderEdit) {
+pub fn edit(headers: &mut HeaderMap, edit: HeaderEdit) {
     match edit {
         HeaderEdit::Set(name, value) => _ = headers.insert(name, value),
         HeaderEdit::Add(name, value) => _ = headers.append(name, value),
@@ -94,6 +101,7 @@ impl Effects {
                     return Err(StatusCode::FOUND);
                 }
                 Filter::Auth(auth) => self.checks.push(Check::new(auth.clone(), origin, head)),
+                Filter::Middleware(middleware) => self.pipeline.add(middleware),
                 Filter::Rewrite(rewrite) => {
                     self.is_path_dropped = rewrite.drops_rest_of(matched, head.uri.path());
                     head.uri = target(Some(rewrite))?.try_into().map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;

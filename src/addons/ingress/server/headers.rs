@@ -135,7 +135,7 @@ fn forwarded(headers: &mut HeaderMap, connection: &Connection, trusted: &[IpNet]
 }
 
 /// Includes spellings with underscores, which many backends treat as the same header.
-fn is_forwarding(name: &str) -> bool {
+pub fn is_forwarding(name: &str) -> bool {
     let mut words = name.split(['-', '_']);
     name.starts_with('x')
         && matches!([(); 3].map(|()| words.next().unwrap_or_default()), ["x", "forwarded", _] | ["x", "real", "ip"])
@@ -156,7 +156,7 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     remove_if(headers, |name| is_hop_by_hop(name) || named.contains(name));
 }
 
-fn is_hop_by_hop(name: &HeaderName) -> bool {
+pub fn is_hop_by_hop(name: &HeaderName) -> bool {
     matches!(name.as_str(), "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade")
 }
 

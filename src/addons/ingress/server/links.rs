@@ -91,7 +91,7 @@ fn route_of<'t>(
     head.uri = url.clone();
     let path = path::normalize(url.path())?;
 
-    let mut search = Search::new(&origin.host, &path, &head, Budget::SHARED_THREAD);
+    let mut search = Search::new(&origin.host, &path, &head, connection.peer, Budget::SHARED_THREAD);
     let found = table.route(connection.local, connection.session.as_ref(), &mut search);
     (!search.budget.is_exceeded()).then_some(found)
 }

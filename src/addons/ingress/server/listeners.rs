@@ -85,8 +85,11 @@ async fn accept(server: &Arc<Server>, scope: &Scope, listener: &TcpListener, por
         };
 
         let table = server.table.load();
-        let is_proxy =
-            contains(&table.settings.proxy_protocol, peer) || contains(&table.settings.trusted_proxies, peer);
+        let of_port =
+            table.entry_points.get(&port).into_iter().flat_map(|it| [&it.proxy_protocol, &it.trusted_proxies]);
+        let is_proxy = of_port
+            .chain([&table.settings.proxy_protocol, &table.settings.trusted_proxies])
+            .any(|list| contains(list, peer));
         let source = if is_proxy { Source::Proxy(peer) } else { Source::address(peer) };
         let Some(place) = server.budget.admit(source).filter(|place| place.charge(CONNECTION_BYTES)) else {
             server.reporter.too_many(peer);

@@ -17,6 +17,7 @@ mod links;
 mod listeners;
 mod liveness;
 mod memory;
+mod middlewares;
 mod pool;
 pub mod proxy_protocol;
 mod report;
@@ -58,6 +59,8 @@ pub struct Server {
     table: ArcSwap<Table>,
     pool: Arc<pool::Pool>,
     passwords: auth::Passwords,
+    rates: middlewares::Rates,
+    encoders: Arc<Semaphore>,
     budget: Arc<Budget>,
     /// Notified of each new connection.
     accepted: Notify,
@@ -81,6 +84,8 @@ impl Server {
             table: ArcSwap::default(),
             pool: pool::Pool::new(scope.clone()),
             passwords: auth::Passwords::default(),
+            rates: middlewares::Rates::default(),
+            encoders: Arc::new(Semaphore::new(middlewares::compress::ENCODERS_MAX)),
             budget: Budget::new("ingress", limits),
             accepted: Notify::new(),
             mirrors: Arc::new(Semaphore::new(MIRRORS_MAX)),

@@ -4,9 +4,17 @@ use std::io;
 use std::net::IpAddr;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::TcpStream;
 
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const V1_BYTES_MAX: usize = 107;
+
+/// Waits for the first bytes, and returns whether they begin a header. A sender writes its header at once.
+pub async fn is_next(stream: &TcpStream) -> io::Result<bool> {
+    let mut start = [0; 6];
+    stream.peek(&mut start).await?;
+    Ok(start == *b"PROXY " || V2_SIGNATURE.starts_with(&start))
+}
 
 /// Reads exactly the header. Returns the client's address; `None` for the load balancer's own connections.
 pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<IpAddr>> {

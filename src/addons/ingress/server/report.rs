@@ -43,9 +43,9 @@ pub(crate) fn forget_deleted_routes(objects: &Snapshot) {
     let kinds = route_kinds();
     DURATIONS.retain(&|labels| {
         // Requests that matched no route have no kind.
-        let kind = labels.get("kind");
-        let kind = kinds.iter().find(|known| known.kind == kind);
-        kind.is_none_or(|kind| objects.object(&kind.key(labels.get("namespace"), labels.get("name"))).is_some())
+        let mut kinds = kinds.iter().filter(|known| known.kind == labels.get("kind")).peekable();
+        kinds.peek().is_none()
+            || kinds.any(|kind| objects.object(&kind.key(labels.get("namespace"), labels.get("name"))).is_some())
     });
 }
 

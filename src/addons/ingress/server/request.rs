@@ -18,6 +18,8 @@ use super::body::{Download, RequestBody, ResponseBody, Timeouts};
 use super::connection::Connection;
 use super::filters::Effects;
 use super::forward::{self, ForwardError};
+use super::middlewares::compress::Gzip;
+use super::middlewares::{self, Interruption, error_pages};
 use super::report::RequestRecord;
 use super::routing::{self, Outcome};
 use super::unserved::Answer;
@@ -57,8 +59,14 @@ pub async fn handle(
     };
     if routed.is_ok() && !effects.checks.is_empty() {
         routed = Box::pin(auth::run(&mut head, &record, &mut effects)).await.and(routed);
+        effects.pipeline.is_admitted &= routed.is_ok();
     }
-    let result = match routed {
+    let mut routed = routed.map_err(Interruption::Status);
+    if effects.pipeline.is_due() {
+        routed = Box::pin(middlewares::run(&mut head, &record, &mut effects)).await.and(routed);
+    }
+
+    let mut result = match routed {
         Ok((rule, upstream)) => {
             effects.edit_request(&mut head.headers);
             let request = &mut Request::from_parts(head, Either::Left(Full::default()));
@@ -76,9 +84,22 @@ pub async fn handle(
             }
             proxied.inspect_err(|error| record.failed(&upstream, error)).map_err(|error| error.classify().0)
         }
-        Err(status) => Err(status),
+        Err(Interruption::Status(status)) => Err(status),
+        Err(Interruption::Relayed(response)) => Ok(*response),
     };
-    record.status = Some(result.as_ref().map_or_else(|status| *status, Response::status));
+
+    let status_of = |result: &Result<Response<Download>, StatusCode>| {
+        result.as_ref().map_or_else(|status| *status, Response::status)
+    };
+    if !effects.pipeline.error_pages.is_empty() {
+        let pending = std::mem::take(&mut effects.pipeline.error_pages);
+        result = Box::pin(error_pages::fetch(pending, status_of(&result), &record)).await.map_or(result, Ok);
+    }
+    record.status = Some(status_of(&result));
+
+    let compressed = effects.pipeline.compress.as_ref().zip(result.as_mut().ok());
+    let gzip =
+        compressed.and_then(|(wanted, response)| Gzip::start(wanted, response, &record.connection.server.encoders));
     let mut response = match result {
         Ok(response) => response.map(Either::Right),
         Err(status) => own_response(status, std::mem::take(&mut effects.body), is_grpc).map(Either::Left),
@@ -90,7 +111,7 @@ pub async fn handle(
     if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    Ok(response.map(|content| ResponseBody { content, record }))
+    Ok(response.map(|content| ResponseBody { content, gzip, record }))
 }
 
 /// Without a body, which a client that reads nothing would keep in memory.
@@ -98,7 +119,7 @@ fn refuse(mut record: RequestRecord, is_grpc: bool) -> Response<ResponseBody> {
     record.connection.server.reporter.too_many(record.connection.peer);
     record.status = Some(StatusCode::SERVICE_UNAVAILABLE);
     let response = own_response(StatusCode::SERVICE_UNAVAILABLE, Bytes::new(), is_grpc);
-    response.map(|_| ResponseBody { content: Either::Left(Full::default()), record })
+    response.map(|_| ResponseBody { content: Either::Left(Full::default()), gzip: None, record })
 }
 
 async fn proxy(

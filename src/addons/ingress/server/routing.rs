@@ -20,15 +20,17 @@ use super::report::RequestRecord;
 use crate::expression::Budget;
 use crate::matching::Search;
 use crate::path;
-use crate::rule::{Backend, HeaderEdit, Rule, Upstream};
+use crate::rule::{Backend, Filter, HeaderEdit, Rule, Upstream};
 use crate::snippet::{self, Pass, Verdict};
 use crate::table::{Route, Table};
 use crate::template::Values;
+use crate::traefik::matcher::cleaned_path;
 use skiff_base::service::compute;
+use skiff_object::view::gateway;
 use skiff_transport::listener::Source;
 
 /// How long a costly request waits for its turn.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often snippets may send one request to another route, as in nginx.
 const REROUTES_MAX: usize = 10;
 
@@ -59,7 +61,7 @@ enum Miss {
 pub fn route(head: &mut Parts, record: &mut RequestRecord, effects: &mut Effects) -> Outcome {
     let connection = &record.connection;
     let table = connection.server.table.load();
-    let prepared = headers::prepare(head, connection, &table.settings.trusted_proxies);
+    let prepared = headers::prepare(head, connection, table.trusted_proxies(connection.local));
     if table.settings.has_access_log {
         let (client, host) = prepared.as_ref().map_or((connection.peer, ""), |origin| (origin.client, &origin.host));
         record.log = Some((client, format!("{} {host}{} {:?}", head.method, head.uri.path(), head.version)));
@@ -75,7 +77,8 @@ pub fn route(head: &mut Parts, record: &mut RequestRecord, effects: &mut Effects
         return Outcome::Routed(Err(StatusCode::OK));
     }
 
-    resolve_dots(&mut head.uri);
+    // The backend gets the result too, so it cannot resolve the dots in another way.
+    change_path(&mut head.uri, path::without_dots);
     match route_within(Budget::SHARED_THREAD, &table, &origin, head, record, effects) {
         Some(routed) => Outcome::Routed(routed),
         None => Outcome::Costly(origin),
@@ -111,9 +114,8 @@ pub async fn route_apart(
     result
 }
 
-/// The backend gets the result too, so it cannot resolve them in another way.
-fn resolve_dots(uri: &mut Uri) {
-    let Some(mut target) = path::without_dots(uri.path()) else { return };
+fn change_path(uri: &mut Uri, changed: fn(&str) -> Option<String>) {
+    let Some(mut target) = changed(uri.path()) else { return };
     target.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
     if let Ok(resolved) = target.try_into() {
         *uri = resolved;
@@ -162,7 +164,8 @@ fn route_within(
             if !choice.route.rule.has_served.load(Ordering::Relaxed) {
                 effects.visit = Visit::of(origin, head, effects.sent.as_ref().unwrap_or(&head.uri)).map(Box::new);
             }
-            apply(choice, origin, head, effects)
+            filters_of_entry_points(table, &record.connection, origin, choice.route)
+                .and_then(|filters| apply(choice, filters, origin, head, effects))
         }
         Err(Miss::Status(StatusCode::NOT_FOUND)) if reroutes == 0 => {
             links::note_unrouted(table, &record.connection, origin, head);
@@ -171,6 +174,22 @@ fn route_within(
         Err(Miss::Status(status)) => Err(status),
         Err(Miss::AmbiguousPath) => Err(reject(record, effects, "backends may read a part of the path as ..")),
     })
+}
+
+fn filters_of_entry_points<'t>(
+    table: &'t Table,
+    connection: &Connection,
+    origin: &Origin,
+    route: &Route,
+) -> Result<[&'t [Filter]; 2], StatusCode> {
+    if route.rule.source.kind.group == gateway::GROUP {
+        return Ok([&[], &[]]);
+    }
+    let own = table.entry_point(connection.local).map_or(&[][..], |it| &it.filters);
+    match connection.session {
+        Some(_) => Ok([own, &[]]),
+        None => Ok([own, table.filters_of_skipped_port(connection.local, route, origin.is_tls)?]),
+    }
 }
 
 /// `sent` is the client's target, if a snippet has replaced it. Worthless if the budget is exceeded afterwards.
@@ -184,7 +203,7 @@ fn choose<'t>(
 ) -> Result<Choice<'t>, Miss> {
     let normal = path::normalize(head.uri.path());
     let path = normal.as_deref().unwrap_or(head.uri.path());
-    let mut search = Search::new(&origin.host, path, head, *budget);
+    let mut search = Search::new(&origin.host, path, head, connection.peer, *budget);
     let found = table.route(connection.local, connection.session.as_ref(), &mut search);
     *budget = search.budget;
 
@@ -204,9 +223,22 @@ fn choose<'t>(
     Ok(Choice { route, canary, missed: search.into_missed(&route.rule), of_snippets })
 }
 
-fn apply(choice: Choice<'_>, origin: &Origin, head: &mut Parts, effects: &mut Effects) -> Routed {
+fn apply(
+    choice: Choice<'_>,
+    of_entry_points: [&[Filter]; 2],
+    origin: &Origin,
+    head: &mut Parts,
+    effects: &mut Effects,
+) -> Routed {
     let Choice { route, canary, missed, of_snippets } = choice;
     let rule = &route.rule;
+    if rule.policy.cleans_path {
+        change_path(&mut head.uri, cleaned_path);
+    }
+    for filters in of_entry_points {
+        effects.apply(filters, &route.path, origin, head)?;
+    }
+
     let verdict = of_snippets.map_or(Verdict::Forward, |outcome| {
         effects.of_snippets = outcome.edits;
         outcome.verdict
@@ -235,6 +267,7 @@ fn apply(choice: Choice<'_>, origin: &Origin, head: &mut Parts, effects: &mut Ef
     if let Some(target) = target {
         head.uri = target;
     }
+    effects.pipeline.is_admitted = true;
     Ok((rule.clone(), backend.upstream.clone()?))
 }
 

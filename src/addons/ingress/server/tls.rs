@@ -10,18 +10,16 @@ use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 
-use super::super::trust::ClientValidation;
+use super::super::trust::{ClientValidation, self_signed};
 use skiff_security::dynamic_certificate::DynamicCertificate;
-use skiff_security::{Identity, tls};
+use skiff_security::tls;
 
 const HELLO_BYTES_MAX: usize = 64 << 10;
 
 /// Has the self-signed certificate. Its clones share one session cache.
 static DEFAULT: LazyLock<Result<ServerConfig, Box<dyn std::error::Error + Send + Sync>>> = LazyLock::new(|| {
-    let made = rcgen::generate_simple_self_signed(["default.ingress.invalid".to_owned()])?;
-    let identity = Identity { certificate: made.cert.pem(), key: made.signing_key.serialize_pem() };
     let builder = ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
-    Ok(builder.with_no_client_auth().with_cert_resolver(DynamicCertificate::new(identity)?))
+    Ok(builder.with_no_client_auth().with_cert_resolver(self_signed()?))
 });
 
 pub struct Hello {
@@ -50,6 +48,11 @@ impl Hello {
         self.accepted.client_hello().server_name().unwrap_or_default().to_ascii_lowercase()
     }
 
+    /// The cipher suites of TLS 1.3 have a range of their own.
+    pub fn offers_version_13(&self) -> bool {
+        self.accepted.client_hello().cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13)
+    }
+
     pub async fn terminate(
         self,
         stream: TcpStream,
@@ -59,9 +62,9 @@ impl Hello {
     ) -> io::Result<TlsStream<TcpStream>> {
         let mut config = DEFAULT.as_ref().map_err(|error| io::Error::other(error.to_string()))?.clone();
         match (certificate, validation) {
-            (Some(certificate), Some(validation)) => config = validation.config(certificate)?,
+            (certificate, Some(validation)) => config = validation.config(certificate.map_or_else(self_signed, Ok)?)?,
             (Some(certificate), None) => config.cert_resolver = certificate,
-            (None, _) => (),
+            (None, None) => (),
         }
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         StartHandshake::from_parts(self.accepted, stream).into_stream(Arc::new(config)).await

@@ -5,14 +5,18 @@ mod advisories;
 mod auth;
 mod backend;
 mod challenges;
+mod chart;
+mod classes;
 mod containment;
 mod gateway;
 mod guards;
 mod ingress;
 mod isolation;
 mod limits;
+mod middlewares;
 mod protocols;
 mod reservations;
+mod routers;
 mod snippets;
 mod traefik;
 mod trust;
@@ -31,17 +35,19 @@ use tokio_rustls::client::TlsStream;
 use super::feed;
 use super::process::{Settings, Tables};
 use super::server::{Listeners, Server};
+use super::traefik::state::{self, State};
 use super::translate::{Inputs, Memo, Network, Translation, translate};
 use skiff_base::service::Scope;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::codec::yaml;
-use skiff_object::kind::BUILT_IN;
+use skiff_object::kind::{BUILT_IN, INGRESS_CLASS};
 use skiff_object::view::gateway::KINDS;
-use skiff_object::{Key, Object, Revision, Timestamp, Tree, TreePath};
+use skiff_object::{Key, Object, ObjectRef, Revision, Timestamp, Tree, TreePath};
 use skiff_sandbox::{Endpoint, Entry, Protocol, ResidentMemory, Update};
 use skiff_security::tls;
 
 const NOW: i64 = 1_800_000_000;
+const ROLE: &str = "- {kind: ClusterRole, name: 'system:skiff:ingress-traefik'}\n";
 const MEMORY_BYTES: u64 = 32 << 20;
 
 struct Proxy {
@@ -60,6 +66,8 @@ struct Proxy {
     ports: BTreeSet<u16>,
     /// What the process has received for the last `apply`.
     sent: BTreeMap<String, Entry>,
+    /// What a leader has decided. It decides only if the objects include [`ROLE`].
+    decided: Option<State>,
 }
 
 impl Proxy {
@@ -71,13 +79,32 @@ impl Proxy {
         let listeners =
             Listeners::new(Server::new(&Scope::root("test"), "n1", ResidentMemory::unmeasured(MEMORY_BYTES), sink));
         let (memo, base, translation, reserved, ports, sent) = Default::default();
-        let mut proxy =
-            Self { listeners, memo, revision: 0, base, http: 0, https: 0, events, translation, reserved, ports, sent };
+        let mut proxy = Self {
+            listeners,
+            memo,
+            revision: 0,
+            base,
+            http: 0,
+            https: 0,
+            events,
+            translation,
+            reserved,
+            ports,
+            sent,
+            decided: None,
+        };
         (proxy.http, proxy.https) = (proxy.reserve(), proxy.reserve());
         proxy.base = class("") + "- {kind: GatewayClass, name: skiff, spec: {controllerName: skiff.io/ingress}}\n";
         for name in ["a", "b", "c"] {
             proxy.service(name, &[backend::echo(name).await]);
         }
+        proxy
+    }
+
+    /// As [`Self::new`], in a cluster that has begun with this version.
+    async fn of_new_cluster() -> Self {
+        let mut proxy = Self::new().await;
+        proxy.base.insert_str(0, ROLE);
         proxy
     }
 
@@ -107,7 +134,14 @@ impl Proxy {
         let trees: Vec<Tree> = serde_json::from_slice(&yaml::documents(text.as_bytes()).unwrap()[0]).unwrap();
         let objects = trees.into_iter().map(|mut tree| {
             self.revision += 1;
-            let kind = BUILT_IN.iter().chain(&KINDS).find(|kind| kind.kind == tree.text("kind")).unwrap();
+            let kind = BUILT_IN
+                .iter()
+                .chain(&KINDS)
+                .chain(&crate::traefik::KINDS)
+                .copied()
+                .chain([&crate::traefik::CHART_CONFIG])
+                .find(|kind| kind.kind == tree.text("kind") && [&*kind.group, ""].contains(&tree.text("group")))
+                .unwrap();
             let (namespace, name) = tree.text("name").split_once('/').unwrap_or(("default", tree.text("name")));
             let key = kind.key(namespace, name);
             tree.set_default(
@@ -117,7 +151,9 @@ impl Proxy {
             tree.set("metadata.uid", key.as_str());
             Object::new(key, Revision(self.revision), tree.to_string().into())
         });
-        let snap = Snapshot::of(objects, Timestamp::from_secs(NOW));
+        let objects: Vec<ObjectRef> = objects.collect();
+        let of_chart = self.decide(&objects);
+        let snap = self.snapshot(&objects);
         let (secrets, addresses) = (|key: &Key| snap.object(key).cloned(), [[192, 0, 2, 1].into()]);
         let pod_networks = ["198.51.100.0/24".parse().unwrap()];
         let inputs = Inputs {
@@ -130,6 +166,7 @@ impl Proxy {
             enter: &|object| (object.key().name() != "skipped").then(Default::default),
         };
         self.translation = translate(inputs, &mut self.memo);
+        self.translation.warnings.extend(of_chart);
 
         // As on a node, the table that is served comes only from the objects that the process is sent.
         self.sent = feed::entries(inputs, &self.translation.references);
@@ -138,6 +175,24 @@ impl Proxy {
             Settings { node: "n1".into(), cluster_domain: "cluster.local".into(), pod_networks: pod_networks.into() };
         self.listeners.serve(Tables::default().next(&Update { is_complete: true, changes }, &settings));
         self.open_ports();
+    }
+
+    fn decide(&mut self, objects: &[ObjectRef]) -> Vec<ObjectEvent> {
+        let Some((state, warnings)) = State::decide(&self.snapshot(objects)) else { return Vec::new() };
+        self.decided = Some(state);
+        warnings
+    }
+
+    fn snapshot(&self, objects: &[ObjectRef]) -> Snapshot {
+        let annotated = |object: &ObjectRef| match &self.decided {
+            Some(state) if *object.key() == INGRESS_CLASS.key("", "skiff") => {
+                let mut tree = object.tree();
+                tree["metadata"]["annotations"][state::ANNOTATION] = serde_json::to_string(state).unwrap().into();
+                Object::new(object.key().clone(), object.revision(), tree.to_string().into())
+            }
+            _ => object.clone(),
+        };
+        Snapshot::of(objects.iter().map(annotated), Timestamp::from_secs(NOW))
     }
 
     /// Ports stay open, so that a test may reuse them at once.

@@ -14,10 +14,10 @@ use super::{Problem, Translator};
 use skiff_base::hex::hex;
 use skiff_object::kind::{INGRESS, SERVICE};
 use skiff_object::tree::json;
-use skiff_object::view::gateway::{GATEWAY, GatewaySpec};
+use skiff_object::view::gateway::GatewaySpec;
 use skiff_object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
 use skiff_object::view::{Ingress, Service, condition};
-use skiff_object::{Key, ObjectRef, Tree, TreePath};
+use skiff_object::{Key, ObjectRef, StringMap, Tree, TreePath};
 
 const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
@@ -26,6 +26,15 @@ const DIGEST_ANNOTATION: &str = "ingress.skiff.io/digest";
 /// Leaves room for prefix and suffix in the 63 characters of a Service's name.
 const NAME_LEN_MAX: usize = 46;
 const LABEL_LEN_MAX: usize = 63;
+
+/// What the Service that reserves addresses is made of.
+pub(super) struct Request<'a> {
+    pub pool: &'a str,
+    pub addresses: &'a [IpAddr],
+    pub ports: BTreeSet<u16>,
+    pub labels: StringMap,
+    pub annotations: StringMap,
+}
 
 pub fn is_load_balancer(service: &ObjectRef) -> bool {
     service.view::<Service>().spec.kind == "LoadBalancer"
@@ -65,7 +74,13 @@ impl Translator<'_> {
         let (name, id) = (source.object.key().name().replace('.', "-"), fingerprint([source.object.meta().uid()]));
         let key = SERVICE.key(source.namespace(), &format!("gateway-{name:.NAME_LEN_MAX$}-{}", hex(&id[..4])));
         if self.inputs.addresses.is_some() {
-            self.out.services.insert(key.clone(), service(&key, source, spec, pool, &requested));
+            let mut labels = spec.infrastructure.labels.clone();
+            let name = source.object.key().name();
+            labels.extend((name.len() <= LABEL_LEN_MAX).then_some((GATEWAY_LABEL, name)));
+            let ports = spec.listeners.iter().map(|listener| listener.port).collect();
+            let annotations = spec.infrastructure.annotations.clone();
+            let request = Request { pool, addresses: &requested, ports, labels, annotations };
+            self.out.services.insert(key.clone(), service(&key, source, request));
         }
         self.out.references.services.insert(key.clone());
         Some(assigned(key.name(), self.inputs.services.get::<Service>(&key).as_deref(), requested))
@@ -106,7 +121,7 @@ impl Translator<'_> {
     }
 }
 
-fn assigned(name: &str, service: Option<&Service>, requested: Vec<IpAddr>) -> Result<Vec<IpAddr>, Problem> {
+pub(super) fn assigned(name: &str, service: Option<&Service>, requested: Vec<IpAddr>) -> Result<Vec<IpAddr>, Problem> {
     let mark = service.and_then(|service| condition(&service.status.conditions, servicelb::CONDITION));
     let Some((service, mark)) = service.zip(mark) else {
         return Err(Problem("AddressNotAssigned", format!("waiting for servicelb to give Service {name} an address")));
@@ -124,12 +139,10 @@ fn assigned(name: &str, service: Option<&Service>, requested: Vec<IpAddr>) -> Re
     }
 }
 
-fn service(key: &Key, gateway: &Source, spec: &GatewaySpec, pool: &str, requested: &[IpAddr]) -> Tree {
-    let (name, uid) = (gateway.object.key().name(), gateway.object.meta().uid());
-    let ports: BTreeSet<u16> = spec.listeners.iter().map(|listener| listener.port).collect();
-    let (mut labels, mut annotations) = (spec.infrastructure.labels.clone(), spec.infrastructure.annotations.clone());
+pub(super) fn service(key: &Key, owner: &Source, request: Request<'_>) -> Tree {
+    let (name, uid) = (owner.object.key().name(), owner.object.meta().uid());
+    let Request { pool, addresses: requested, ports, mut labels, mut annotations } = request;
     labels.insert(PROXY_LABEL, COMPONENT);
-    labels.extend((name.len() <= LABEL_LEN_MAX).then_some((GATEWAY_LABEL, name)));
     annotations.insert(POOL_ANNOTATION, pool);
     annotations.extend((!requested.is_empty()).then(|| (IPS_ANNOTATION, servicelb::message(requested))));
     annotations.insert(DIGEST_ANNOTATION, hex(&fingerprint([format!("{ports:?}{labels:?}{annotations:?}")])));
@@ -140,7 +153,7 @@ fn service(key: &Key, gateway: &Source, spec: &GatewaySpec, pool: &str, requeste
             "name": key.name(),
             "labels": labels,
             "annotations": annotations,
-            "ownerReferences": [{"apiVersion": GATEWAY.api_version(), "kind": GATEWAY.kind, "name": name, "uid": uid}],
+            "ownerReferences": [{"apiVersion": owner.kind.api_version(), "kind": owner.kind.kind, "name": name, "uid": uid}],
         },
         "spec": {
             "type": "LoadBalancer",

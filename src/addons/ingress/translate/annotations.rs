@@ -14,6 +14,7 @@ use super::auth::AuthOptions;
 use super::ingress_class::Dialect;
 use super::traefik::{self, EntryPoints, PathMatcher};
 use super::{Problem, guards};
+use crate::traefik::chart::Chart;
 use skiff_object::StringMap;
 
 pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
@@ -33,7 +34,13 @@ pub struct Options {
     pub policy: Policy,
     pub protocol: Option<Protocol>,
     pub entry_points: EntryPoints,
+    pub further_entry_points: Vec<String>,
+    /// The names of Traefik's Middlewares and of a TLSOption, as in the annotations.
+    pub middlewares: Vec<String>,
+    pub tls_options: Option<String>,
     pub path_matcher: PathMatcher,
+    /// It replaces the priority that Traefik derives from the length of a path.
+    pub priority: Option<i64>,
     pub uses_regex: bool,
     pub is_passthrough: bool,
     /// Redirect to HTTPS for hosts in `spec.tls`. If unset, the dialect and the settings decide.
@@ -51,15 +58,16 @@ impl Options {
         self.auth.is_required()
             || self.entry_points == EntryPoints::WebSecure
             || self.filters.iter().any(Filter::is_guard)
+            || !self.middlewares.is_empty()
             || self.configuration_snippet.is_some()
             || self.server_snippet.is_some()
     }
 }
 
-pub fn read(all: &StringMap, dialect: Dialect) -> (Options, Vec<Problem>) {
+pub fn read(all: &StringMap, dialect: Dialect, chart: &Chart) -> (Options, Vec<Problem>) {
     let mut nginx = Annotations::new(all, PREFIX);
     let mut traefik = Annotations::new(all, traefik::PREFIX);
-    let (entry_points, unknown_entry_point) = traefik::entry_points(&mut traefik, all);
+    let (entry_points, further_entry_points, unknown_entry_point) = traefik::entry_points(&mut traefik, all, chart);
     let filters = filters(&mut nginx);
     // Also for an invalid target: the closed paths have to be the ones that were meant.
     let rewrites = all.get(&format!("{PREFIX}rewrite-target")).is_some_and(|target| !target.trim().is_empty());
@@ -69,7 +77,11 @@ pub fn read(all: &StringMap, dialect: Dialect) -> (Options, Vec<Problem>) {
         auth: AuthOptions::read(&mut nginx),
         password: None,
         entry_points,
+        further_entry_points,
+        middlewares: traefik.take("router.middlewares", traefik::names).unwrap_or_default(),
+        tls_options: traefik.take(traefik::TLS_OPTIONS, traefik::names).and_then(|names| names.into_iter().next()),
         path_matcher: traefik.take("router.pathmatcher", traefik::path_matcher).unwrap_or(PathMatcher::Prefix),
+        priority: traefik.take("router.priority", number).filter(|priority| *priority != 0),
         policy: policy(&mut nginx, dialect),
         protocol: nginx.take("backend-protocol", protocol),
         uses_regex: nginx.take("use-regex", boolean).unwrap_or(false) || rewrites,
@@ -125,7 +137,7 @@ fn filters(from: &mut Annotations<'_>) -> Vec<Filter> {
 
 fn policy(from: &mut Annotations<'_>, dialect: Dialect) -> Policy {
     let mut default = Policy::default();
-    if dialect == Dialect::Traefik {
+    if dialect != Dialect::Nginx {
         default.idle_timeout = traefik::IDLE_TIMEOUT;
     }
     let cookie = from.take("session-cookie-name", cookie_name);

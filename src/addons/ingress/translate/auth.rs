@@ -39,6 +39,8 @@ pub enum SecretType {
     File,
     /// Its keys are user names.
     Map,
+    /// In an htpasswd file under its only key, or as one user in a Secret of the type `kubernetes.io/basic-auth`.
+    Traefik,
 }
 
 /// The content of a Secret, which all Ingresses that name it share.
@@ -109,18 +111,29 @@ impl Translator<'_> {
             return Err("auth-secret must be in the namespace of the Ingress".into());
         }
 
+        self.password_file(source, name, options.secret_type, &options.realm).map(Auth::Basic)
+    }
+
+    pub(super) fn password_file(
+        &mut self,
+        source: &Source,
+        name: &str,
+        secret_type: SecretType,
+        realm: &str,
+    ) -> Result<BasicAuth, String> {
+        let namespace = source.namespace();
         let invalid = |why| format!("Secret {namespace}/{name}: {why}");
         let secret = self.load(&SECRET, namespace, name).map_err(invalid)?;
-        let id = (secret.key().clone(), secret.revision(), options.secret_type);
-        let users = self.memo.users.get(id, || read_users(&secret, options.secret_type)).map_err(invalid)?;
+        let id = (secret.key().clone(), secret.revision(), secret_type);
+        let users = self.memo.users.get(id, || read_users(&secret, secret_type)).map_err(invalid)?;
         if users.has_unsupported {
             let message = invalid("some users cannot sign in: their hashes are not supported; use htpasswd -B");
             self.warn(source, Problem("InvalidAuthentication", message));
         }
 
-        let challenge = format!("Basic realm=\"{}\"", options.realm.replace('\\', "\\\\").replace('"', "\\\""));
-        let challenge = challenge.try_into().map_err(|_| "auth-realm must be a single line")?;
-        Ok(Auth::Basic(BasicAuth { challenge, namespace: namespace.into(), users: users.hashes }))
+        let challenge = format!("Basic realm=\"{}\"", realm.replace('\\', "\\\\").replace('"', "\\\""));
+        let challenge = challenge.try_into().map_err(|_| "the realm must be a single line")?;
+        Ok(BasicAuth { challenge, namespace: namespace.into(), users: users.hashes })
     }
 
     fn external_auth(
@@ -155,6 +168,15 @@ fn read_users(secret: &ObjectRef, secret_type: SecretType) -> Result<Users, &'st
     let tree = secret.tree();
     let mut hashes: HashMap<String, String> = match secret_type {
         SecretType::File => htpasswd::parse(&tree.at("data.auth").and_then(decode).ok_or("the key auth is missing")?),
+        SecretType::Traefik if tree.text("type") == "kubernetes.io/basic-auth" => {
+            let [user, password] = ["data.username", "data.password"].map(|key| tree.at(key).and_then(decode));
+            let (user, password) = user.zip(password).ok_or("username or password is missing")?;
+            [(user, format!("{{PLAIN}}{password}"))].into()
+        }
+        SecretType::Traefik => {
+            let only = tree.map("data").filter(|data| data.len() == 1).and_then(|data| data.values().next());
+            htpasswd::parse(&only.and_then(decode).ok_or("it must have exactly one key")?)
+        }
         SecretType::Map => {
             let entries = tree.map("data").into_iter().flatten();
             entries.filter_map(|(user, hash)| Some((user.to_string(), decode(hash)?.trim().to_owned()))).collect()

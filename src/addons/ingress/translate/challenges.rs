@@ -25,7 +25,7 @@ impl Translator<'_> {
     /// Has to follow the Gateways, so that it takes no port from them.
     pub(super) fn challenges(&mut self) {
         // Without a request, nodes need neither the right to read the ConfigMap nor a watch.
-        let mut kinds = [&INGRESS, &GATEWAY, &LISTENER_SET].into_iter();
+        let mut kinds = [&INGRESS, &GATEWAY, &LISTENER_SET].into_iter().chain(crate::traefik::route_kinds());
         let Some(source) = kinds.find_map(|kind| self.requester(kind)) else { return };
         let Ok(published) = self.load(&CONFIG_MAP, ACME_CHALLENGES_NAMESPACE, ACME_CHALLENGES) else { return };
 
@@ -51,6 +51,8 @@ impl Translator<'_> {
     fn requester(&self, kind: &'static Kind) -> Option<Source> {
         let prefix = kind.resource().prefix();
         let objects = self.inputs.routes.range(&prefix);
-        objects.map(|object| Source { kind, object: object.clone() }).find(asks_for_certificate)
+        objects
+            .map(|object| Source { kind, object: object.clone() })
+            .find(|source| asks_for_certificate(source, &self.routers.state))
     }
 }

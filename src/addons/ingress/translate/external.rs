@@ -19,10 +19,22 @@ impl Translator<'_> {
         let Some(IngressService { name, port }) = &to.service else {
             return Err(Problem("InvalidKind", "only Services are supported as backends".into()));
         };
-        let key = SERVICE.key(source.namespace(), name);
+        self.service_or_host(source, source.namespace(), name, port, protocol)
+    }
+
+    /// The pods of a Service, or the host that an ExternalName stands for.
+    pub(super) fn service_or_host(
+        &mut self,
+        source: &Source,
+        namespace: &str,
+        name: &str,
+        port: &IngressPort,
+        protocol: Option<Protocol>,
+    ) -> Result<Arc<Upstream>, Problem> {
+        let key = SERVICE.key(namespace, name);
         let service = self.inputs.services.get::<Service>(&key).filter(|service| service.is_external_name());
         let Some(service) = service.filter(|_| self.out.table.settings.allows_external_names) else {
-            return self.upstream(source.namespace(), name, port, protocol);
+            return self.upstream(namespace, name, port, protocol);
         };
         self.out.references.services.insert(key);
         let is_named = !port.name.is_empty();

@@ -3,23 +3,26 @@
 use std::sync::Arc;
 
 use super::canary::is_canary;
+use super::routers::certificates;
 use super::{Inputs, Memo, Network, has_gateway_api, ingress_class, translate, unless_quarantined};
 use crate::CONTROLLER;
 use crate::reservation::Certificate;
 use crate::rule::Source;
-use crate::settings::boolean;
+use crate::settings::{boolean, list};
+use crate::traefik::{self, state::State};
 use skiff_client::{ObjectEvent, ObjectView, Snapshot};
 use skiff_object::Key;
 use skiff_object::kind::{CUSTOM_RESOURCE_DEFINITION, INGRESS, SECRET};
 use skiff_object::names::is_dns1123_subdomain;
 use skiff_object::view::gateway::{
-    GATEWAY, GATEWAY_CLASS, GRPC_ROUTE, Gateway, GatewayClass, GrpcRoute, HTTP_ROUTE, HttpRoute, LISTENER_SET,
+    self, GATEWAY, GATEWAY_CLASS, GRPC_ROUTE, Gateway, GatewayClass, GrpcRoute, HTTP_ROUTE, HttpRoute, LISTENER_SET,
     Listener, ListenerSet, RouteSpec, TLS_ROUTE, TlsRoute,
 };
 use skiff_object::view::{Ingress, IngressClass, IngressSpec, IngressTls};
 
 const TLS_ACME: &str = "kubernetes.io/tls-acme";
 const CERT_RESOLVER: &str = "traefik.ingress.kubernetes.io/router.tls.certresolver";
+const ENTRY_POINTS: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
 
 /// One use of a host name, by an object of any class.
 pub struct HostClaim {
@@ -42,20 +45,24 @@ pub enum SecretUse {
     CertManager(String),
 }
 
-/// The claims, the oldest first. `None` while Gateways may be missing from `snap`.
+/// The claims, the oldest first. `None` while Gateways or Traefik's routes may be missing from `snap`.
 ///
 /// May translate all routes, so it can take long.
 pub fn host_claims(snap: &Snapshot) -> Option<Vec<HostClaim>> {
-    if !has_gateway_api(snap) {
+    if !has_gateway_api(snap) || !traefik::has_listed(snap) {
         return None;
     }
     let classes = snap.list::<IngressClass>("");
+    let state = State::of(snap);
     let mut claims = Vec::new();
 
-    for kind in [&INGRESS, &GATEWAY, &LISTENER_SET, &HTTP_ROUTE, &GRPC_ROUTE, &TLS_ROUTE] {
+    for kind in [&INGRESS, &GATEWAY, &LISTENER_SET, &HTTP_ROUTE, &GRPC_ROUTE, &TLS_ROUTE]
+        .into_iter()
+        .chain(traefik::route_kinds())
+    {
         let prefix = kind.resource().prefix();
         for object in snap.range(&prefix) {
-            add_object(&mut claims, &Source { kind, object: object.clone() }, snap, &classes);
+            add_object(&mut claims, &Source { kind, object: object.clone() }, snap, &classes, &state);
         }
     }
 
@@ -67,18 +74,17 @@ pub fn host_claims(snap: &Snapshot) -> Option<Vec<HostClaim>> {
 /// For servers that issue no certificates: tells the objects that wait for one in vain.
 pub fn unanswered_requests(snap: &Snapshot) -> Vec<ObjectEvent> {
     // cert-manager can be set up to answer the same annotation.
-    if snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", "certificates.cert-manager.io")).is_some() {
-        return Vec::new();
-    }
+    let has_cert_manager = snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", "certificates.cert-manager.io")).is_some();
     let classes = snap.list::<IngressClass>("");
+    let state = State::of(snap);
     let mut warnings = Vec::new();
 
-    for kind in [&INGRESS, &GATEWAY] {
+    for kind in [&INGRESS, &GATEWAY].into_iter().filter(|_| !has_cert_manager).chain(traefik::route_kinds()) {
         let prefix = kind.resource().prefix();
         let sources = snap.range(&prefix).map(|object| Source { kind, object: object.clone() });
-        for source in sources.filter(asks_for_certificate) {
+        for source in sources.filter(|source| asks_for_certificate(source, &state)) {
             let mut claims = Vec::new();
-            add_object(&mut claims, &source, snap, &classes);
+            add_object(&mut claims, &source, snap, &classes, &state);
             let is_missing = |name: &str| {
                 is_dns1123_subdomain(name).is_empty() && snap.object(&SECRET.key(source.namespace(), name)).is_none()
             };
@@ -92,8 +98,8 @@ pub fn unanswered_requests(snap: &Snapshot) -> Vec<ObjectEvent> {
 }
 
 /// The TLS entry of an Ingress that asks for a certificate and names no Secret, as is usual with Traefik.
-pub(super) fn implied_tls(source: &Source, spec: &IngressSpec) -> Option<IngressTls> {
-    if !asks_for_certificate(source) || spec.tls.iter().any(|tls| !tls.secret_name.is_empty()) {
+pub(super) fn implied_tls(source: &Source, spec: &IngressSpec, state: &State) -> Option<IngressTls> {
+    if !asks_for_certificate(source, state) || spec.tls.iter().any(|tls| !tls.secret_name.is_empty()) {
         return None;
     }
 
@@ -110,11 +116,23 @@ enum Provider {
     Skiff,
 }
 
-pub(super) fn asks_for_certificate(source: &Source) -> bool {
+pub(super) fn asks_for_certificate(source: &Source, state: &State) -> bool {
+    if traefik::is_resource(source.kind) {
+        return certificates::implied_tls(source, state).is_some();
+    }
+
     let meta = source.object.meta();
     let is_asking = meta.annotation(TLS_ACME).is_some_and(|value| boolean(value.trim()).is_ok_and(|is_on| is_on))
-        || meta.annotation(CERT_RESOLVER).is_some_and(|name| !name.is_empty());
+        || meta.annotation(CERT_RESOLVER).is_some_and(|name| !name.is_empty())
+        || (state.chart.has_cert_resolver && leaves_tls_to_entry_point(source));
     is_asking && !is_for_cert_manager(source) && !is_canary(source) && !meta.is_deleting()
+}
+
+fn leaves_tls_to_entry_point(source: &Source) -> bool {
+    let entry_points = source.object.meta().annotation(ENTRY_POINTS);
+    *source.kind == INGRESS
+        && entry_points.is_none_or(|names| list(names).any(|name| name == traefik::chart::WEBSECURE))
+        && source.object.view::<Ingress>().spec.tls.iter().all(|tls| tls.secret_name.is_empty())
 }
 
 fn is_for_cert_manager(source: &Source) -> bool {
@@ -139,13 +157,34 @@ fn add(claims: &mut Vec<HostClaim>, source: &Source, host: &str, secret: SecretU
     claims.push(HostClaim { source: source.clone(), host, secret, reserved_by: None, shared_with: Arc::default() });
 }
 
-fn add_object(claims: &mut Vec<HostClaim>, source: &Source, snap: &Snapshot, classes: &[ObjectView<IngressClass>]) {
+fn add_object(
+    claims: &mut Vec<HostClaim>,
+    source: &Source,
+    snap: &Snapshot,
+    classes: &[ObjectView<IngressClass>],
+    state: &State,
+) {
     let object = &source.object;
     let provider =
-        |is_served| if is_served && asks_for_certificate(source) { Provider::Skiff } else { Provider::Nobody };
+        |is_served| if is_served && asks_for_certificate(source, state) { Provider::Skiff } else { Provider::Nobody };
     match source.kind {
         kind if *kind == INGRESS => {
-            add_ingress(claims, source, provider(ingress_class::dialect(object, classes).is_some()));
+            add_ingress(
+                claims,
+                source,
+                provider(ingress_class::serving_class(object, classes, state).is_some()),
+                state,
+            );
+        }
+        kind if traefik::is_resource(kind) => {
+            certificates::hosts(&object.tree()).iter().for_each(|host| add(claims, source, host, SecretUse::Manual));
+            if let Some(tls) =
+                certificates::implied_tls(source, state).filter(|_| certificates::is_served(source, snap, state))
+            {
+                tls.hosts
+                    .iter()
+                    .for_each(|host| add(claims, source, host, SecretUse::Requested(tls.secret_name.clone())));
+            }
         }
         kind if *kind == GATEWAY => {
             let gateway = object.view::<Gateway>();
@@ -175,7 +214,7 @@ fn add_route(claims: &mut Vec<HostClaim>, source: &Source, spec: &RouteSpec) {
     }
 }
 
-fn add_ingress(claims: &mut Vec<HostClaim>, source: &Source, provider: Provider) {
+fn add_ingress(claims: &mut Vec<HostClaim>, source: &Source, provider: Provider, state: &State) {
     let ingress = source.object.view::<Ingress>();
     let of_rules = hosts_of_rules(&ingress.spec);
     for host in &of_rules {
@@ -184,7 +223,7 @@ fn add_ingress(claims: &mut Vec<HostClaim>, source: &Source, provider: Provider)
 
     // Only one entry stands for the hosts of the rules, or a small Ingress could have a huge number of claims.
     let mut of_rules = Some(of_rules);
-    let implied = implied_tls(source, &ingress.spec);
+    let implied = implied_tls(source, &ingress.spec, state);
     for tls in implied.iter().chain(&ingress.spec.tls) {
         let hosts = if tls.hosts.is_empty() { of_rules.take().unwrap_or_default() } else { tls.hosts.clone() };
         let secret = secret_use(source, &tls.secret_name, provider);
@@ -210,8 +249,9 @@ fn add_listeners(claims: &mut Vec<HostClaim>, source: &Source, listeners: &[List
 }
 
 fn add_reservations(snap: &Snapshot, claims: &mut [HostClaim]) {
-    let is_request =
-        |claim: &HostClaim| *claim.source.kind == INGRESS && matches!(claim.secret, SecretUse::Requested(_));
+    let is_request = |claim: &HostClaim| {
+        claim.source.kind.group != gateway::GROUP && matches!(claim.secret, SecretUse::Requested(_))
+    };
     let gateways = GATEWAY.resource().prefix();
     if !claims.iter().any(is_request) || snap.range(&gateways).next().is_none() {
         return;

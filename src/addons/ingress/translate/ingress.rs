@@ -8,7 +8,7 @@ use http::{HeaderName, StatusCode};
 use super::super::expression::{Anchor, Budget, literal_start};
 use super::super::path::PathMatch;
 use super::super::reservation::Certificate;
-use super::super::rule::{Backend, Filter, Policy, Rule, Source};
+use super::super::rule::{Backend, Filter, Reach, Rule, Source};
 use super::super::snippet::{Snippets, Step};
 use super::super::spelling::LooseMatch;
 use super::super::status;
@@ -19,7 +19,7 @@ use super::challenges::is_solver;
 use super::host_claims::implied_tls;
 use super::ingress_class::{self, Dialect};
 use super::limits::Limit;
-use super::traefik::{EntryPoints, PathMatcher};
+use super::traefik::{self, EntryPoints, PathMatcher, TLS_OPTIONS};
 use super::{Problem, Translator, guards};
 use skiff_object::kind::INGRESS;
 use skiff_object::view::{Ingress, IngressBackend, IngressClass, IngressPath, IngressSpec, IngressTls};
@@ -28,7 +28,7 @@ use skiff_object::view::{Ingress, IngressBackend, IngressClass, IngressPath, Ing
 const PATTERN_MARKS: [char; 4] = ['*', '(', '[', '{'];
 
 /// The first Ingress that asked for something, by a description of it.
-type Claims = HashMap<String, (Source, EntryPoints)>;
+pub type Claims = HashMap<String, (Source, EntryPoints)>;
 
 /// The Ingresses of skiff's classes, the oldest first.
 #[derive(Default)]
@@ -48,9 +48,8 @@ enum Share {
 }
 
 impl Served {
-    pub fn one_for_each_namespace(&self) -> Vec<&Source> {
-        let mut seen = HashSet::new();
-        self.others.iter().map(|(source, _)| source).filter(|source| seen.insert(source.namespace())).collect()
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        self.others.iter().map(|(source, _)| source)
     }
 }
 
@@ -114,14 +113,16 @@ impl Translator<'_> {
     /// Reads the annotations, and opens the ports.
     pub(super) fn served_ingresses(&mut self) -> Served {
         let classes = self.inputs.routes.list::<IngressClass>("");
+        let state = self.routers.state.clone();
         let mut served = Served::default();
         for source in self.oldest_first(&[&INGRESS]) {
-            let Some(dialect) = ingress_class::dialect(&source.object, &classes) else {
+            let Some(class) = ingress_class::serving_class(&source.object, &classes, &state) else {
                 // Nodes record no warnings.
                 let problem = self.inputs.addresses.and_then(|_| ingress_class::why_unserved(&source.object, &classes));
                 problem.into_iter().for_each(|problem| self.warn(&source, problem));
                 continue;
             };
+            self.join_class(&source, class);
             if is_canary(&source) {
                 served.canaries.push(source);
                 continue;
@@ -131,7 +132,8 @@ impl Translator<'_> {
                 self.close_skipped(&source);
                 continue;
             };
-            let (options, problems) = annotations::read(&source.object.meta().annotations, dialect);
+            let dialect = ingress_class::dialect(&source.object, &state);
+            let (options, problems) = annotations::read(&source.object.meta().annotations, dialect, &state.chart);
             problems.into_iter().for_each(|problem| self.warn(&source, problem));
             self.read_host_guards(&source, &options);
 
@@ -142,7 +144,7 @@ impl Translator<'_> {
                 EntryPoints::Both => {
                     dialect == Dialect::Traefik || self.out.table.settings.default_certificate.is_some()
                 }
-                EntryPoints::Web | EntryPoints::Unknown => false,
+                EntryPoints::Web | EntryPoints::Further | EntryPoints::Unknown => false,
             };
             if has_tls || has_websecure || options.is_passthrough || self.redirects_all_hosts(&options) {
                 self.listen(&source, PortProtocol::Tls);
@@ -162,6 +164,7 @@ impl Translator<'_> {
         for (source, options) in &mut served.others {
             if let Some(_working) = self.enter(source) {
                 self.read_snippets(source, options);
+                self.read_traefik_objects(source, options);
             }
         }
         for (source, options) in served.others {
@@ -171,13 +174,17 @@ impl Translator<'_> {
             }
             self.status(&source, status::of_ingress);
         }
+        self.add_routers(&mut claims);
         self.complete_hosts();
         self.report_unused_canaries();
     }
 
     fn read_host_guards(&mut self, source: &Source, options: &Options) {
-        let is_applied =
-            |key: &&str| options.server_snippet.is_some() && key.to_ascii_lowercase().ends_with(SERVER_SNIPPET);
+        let is_applied = |key: &&str| {
+            let key = key.to_ascii_lowercase();
+            (options.server_snippet.is_some() && key.ends_with(SERVER_SNIPPET))
+                || (options.tls_options.is_some() && key == format!("{}{TLS_OPTIONS}", traefik::PREFIX))
+        };
         if let Some(key) = guards::for_whole_host(&source.object.meta().annotations).find(|key| !is_applied(key)) {
             self.close_whole_hosts(source, key);
         }
@@ -201,16 +208,18 @@ impl Translator<'_> {
         }
 
         options.password = self.password_filter(source, &options.auth);
+        let offers_certificates = options.dialect == Dialect::Traefik || options.redirects_www;
         for tls in spec.tls.iter().filter(|_| !options.is_passthrough) {
-            self.ingress_tls(source, &options, tls, claims);
+            self.ingress_tls(source, offers_certificates, tls, claims);
         }
         // The user has not named this Secret, so it is no mistake that it is missing.
-        if let Some(tls) = implied_tls(source, spec).filter(|_| !options.is_passthrough)
+        if let Some(tls) = implied_tls(source, spec, &self.routers.state).filter(|_| !options.is_passthrough)
             && self.certificate(source.namespace(), &tls.secret_name).is_ok()
         {
             self.listen(source, PortProtocol::Tls);
-            self.ingress_tls(source, &options, &tls, claims);
+            self.ingress_tls(source, offers_certificates, &tls, claims);
         }
+        let further_ports = self.further_ports(source, &options);
 
         let tls_names = spec.tls.iter().flat_map(|tls| &tls.hosts).map(String::as_str).collect();
         for rule in &spec.rules {
@@ -240,7 +249,7 @@ impl Translator<'_> {
                 let mut filters = filters.clone();
                 // A certificate authority has no password. A canary would get these requests without one, too.
                 if is_solver(path) && canary.is_none() {
-                    filters.retain(|filter| !matches!(filter, Filter::Auth(_)));
+                    filters.retain(|filter| !filter.authenticates());
                 }
                 let rule = self.ingress_rule(source, &options, host, filters, &path.backend, canary);
                 if options.is_passthrough && self.claim(source, format!("TLS for {shown}"), claims) {
@@ -250,7 +259,15 @@ impl Translator<'_> {
                         .get_or_insert(host, || (source.clone(), Tls::Stream(None, rule.clone())));
                 }
 
-                let mut route = self.ingress_route(path, &options, rule);
+                let mut route = self.ingress_route(host, path, &options, rule);
+                for key in &further_ports {
+                    self.out
+                        .table
+                        .ports
+                        .get_mut(key)
+                        .into_iter()
+                        .for_each(|port| port.routers.add(host, route.clone()));
+                }
                 share.restrict(&mut route);
                 self.add_ingress_route(host, route, &options);
             }
@@ -291,7 +308,8 @@ impl Translator<'_> {
     fn listen(&mut self, source: &Source, protocol: PortProtocol) {
         let settings = &self.out.table.settings;
         let number = if protocol == PortProtocol::Tls { settings.https_port } else { settings.http_port };
-        match self.out.table.open((number, Frontend::Shared), protocol, source) {
+        let frontend = self.frontend_of(source);
+        match self.out.table.open((number, frontend), protocol, source) {
             Some(port) => port.serves_ingresses = true,
             None => self.warn(source, Problem("Conflict", format!("port {number} is set for both HTTP and HTTPS"))),
         }
@@ -315,11 +333,16 @@ impl Translator<'_> {
 
     /// As [`Self::claim`]. With Traefik, a namespace often has the same path once for each entry point.
     fn claim_path(&mut self, source: &Source, path: &str, wanted: EntryPoints, claims: &mut Claims) -> Option<Share> {
-        if wanted == EntryPoints::Unknown {
+        if matches!(wanted, EntryPoints::Further | EntryPoints::Unknown) {
             return Some(Share::Rest);
         }
-        let Some((owner, taken)) = claims.get_mut(path) else {
-            claims.insert(path.to_owned(), (source.clone(), wanted));
+        // A site is often published in a public class and in a private one.
+        let key = match self.frontend_of(source) {
+            Frontend::Shared => path.to_owned(),
+            other => format!("{other:?} {path}"),
+        };
+        let Some((owner, taken)) = claims.get_mut(&key) else {
+            claims.insert(key, (source.clone(), wanted));
             return Some(Share::All);
         };
 
@@ -337,7 +360,7 @@ impl Translator<'_> {
         Some(Share::Scheme(scheme))
     }
 
-    fn ingress_route(&mut self, path: &IngressPath, options: &Options, mut rule: Arc<Rule>) -> Route {
+    fn ingress_route(&mut self, host: &str, path: &IngressPath, options: &Options, mut rule: Arc<Rule>) -> Route {
         let matcher =
             if path.path_type == "ImplementationSpecific" { options.path_matcher } else { PathMatcher::Prefix };
         let is_exact = path.path_type == "Exact" || matcher == PathMatcher::Exact;
@@ -365,8 +388,14 @@ impl Translator<'_> {
             PathMatch::prefix(&path.path)
         };
 
-        let precedence = [1 + usize::from(is_exact), length, 0, 0, 0];
-        let mut route = Route { path: matched, precedence, ..Route::fallback(rule) };
+        // Among Ingresses, a path with a priority counts as if it had the length that gives this priority.
+        let usual = traefik::priority(host, path);
+        let wanted = options.priority.filter(|_| !host.is_empty() && self.owns_host(&rule.source, host));
+        let priority = wanted.unwrap_or(usual);
+        let length = usize::try_from((length as i64).saturating_add(priority.saturating_sub(usual)).max(0));
+
+        let precedence = [1 + usize::from(is_exact), length.unwrap_or(usize::MAX), 0, 0, 0];
+        let mut route = Route { path: matched, precedence, priority, ..Route::fallback(rule) };
         self.guard_spellings(&mut route);
         if let (Some(loose_path), PathMatch::Prefix(_)) = (&mut route.loose_path, &route.path)
             && let Some(start) = meant_start(path, options.dialect)
@@ -394,7 +423,7 @@ impl Translator<'_> {
         }
 
         let https_port = self.out.table.settings.https_port;
-        let redirects_tls_hosts = options.redirects_to_tls.unwrap_or(options.dialect == Dialect::Nginx);
+        let redirects_tls_hosts = options.redirects_to_tls.unwrap_or(options.dialect != Dialect::Traefik);
         let prefers_tls = options.forces_tls || self.redirects_all_hosts(options) || (has_tls && redirects_tls_hosts);
         let redirect = match options.entry_points {
             EntryPoints::WebSecure => Some(Filter::RequireTls(https_port)),
@@ -429,13 +458,16 @@ impl Translator<'_> {
         let protocol = options.protocol.or(service.protocol);
         let of_host = self.host_snippets.get(&(source.namespace().to_owned(), host.to_owned()));
         let snippets = of_host.map(|known| &known.snippet).into_iter().chain(&options.policy.snippets.of_path);
-        let answers_itself = filters.iter().any(|filter| matches!(filter, Filter::RedirectTo(..)))
+        let answers_itself = filters.iter().any(Filter::is_redirect)
             || snippets.flat_map(|snippet| &snippet.block.steps).any(Step::answers_all);
         if answers_itself && let Some(verdict) = self.verdict(source) {
             verdict.answers_itself = true;
         }
 
-        let upstream = self.ingress_upstream(source, to, protocol).map_err(|problem| {
+        let mut policy = options.policy.clone();
+        let upstream = self.ingress_upstream(source, to, protocol);
+        let upstream = upstream.map(|upstream| self.through_transport(source, &service, upstream, &mut policy));
+        let upstream = upstream.map_err(|problem| {
             if answers_itself {
                 self.remark(source, problem)
             } else {
@@ -446,7 +478,7 @@ impl Translator<'_> {
         let mut backends = vec![Backend { weight: 1, filters: Vec::new(), upstream }];
         let canary = canary.and_then(|canary| self.add_canary(canary, protocol, &mut backends));
 
-        let mut policy = Policy { canary, ..options.policy.clone() };
+        policy.canary = canary;
         policy.affinity_cookie = policy.affinity_cookie.or(service.affinity_cookie);
         if filters.iter().any(|filter| matches!(filter, Filter::Respond(_))) {
             policy.snippets = Snippets::default();
@@ -457,14 +489,20 @@ impl Translator<'_> {
 
         // Without the rule, its requests would get past its guards to other paths, or be redirected to nothing.
         let needs_tls_too = |filter: &Filter| filter.is_guard() || matches!(filter, Filter::PreferTls(_));
-        policy.is_plain_only = options.dialect == Dialect::Traefik
+        let is_plain_only = options.dialect == Dialect::Traefik
             && options.entry_points == EntryPoints::Web
             && policy.snippets.is_empty()
             && !filters.iter().any(needs_tls_too);
+        if options.entry_points == EntryPoints::Further {
+            policy.reach = Reach::Neither;
+        } else if is_plain_only {
+            policy.reach = Reach::Plain;
+        }
         self.rule(source, filters, backends, policy)
     }
 
-    fn ingress_tls(&mut self, source: &Source, options: &Options, tls: &IngressTls, claims: &mut Claims) {
+    /// With `is_offered`, the certificate also serves the other hosts of its namespace that it names.
+    pub(super) fn ingress_tls(&mut self, source: &Source, is_offered: bool, tls: &IngressTls, claims: &mut Claims) {
         if tls.secret_name.is_empty() {
             return;
         }
@@ -474,7 +512,7 @@ impl Translator<'_> {
         };
 
         // Traefik goes by the names in a certificate, whatever hosts the Ingress lists.
-        if options.dialect == Dialect::Traefik || options.redirects_www {
+        if is_offered {
             self.hosts.offer(source.namespace(), &tls.secret_name, &certificate);
         }
 

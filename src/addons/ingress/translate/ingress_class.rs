@@ -1,15 +1,18 @@
 //! Decides which Ingresses skiff serves, and in whose manner.
 
-use super::{Problem, traefik};
+use super::{Problem, annotations, traefik};
+use crate::traefik::CLASS as TRAEFIK;
+use crate::traefik::state::State;
 use crate::{CLASS, CONTROLLER};
 use skiff_client::ObjectView;
+use skiff_object::view::servicelb::IPS_ANNOTATION;
 use skiff_object::view::{Ingress, IngressClass};
 use skiff_object::{ObjectRef, TreePath};
 
 /// In a new cluster, Ingresses can be created this long before the packaged class.
 const CLASS_DELAY_SECS: i64 = 60;
-/// The class of k3s.
-const TRAEFIK: &str = "traefik";
+/// The API server sets this when it fills in one of skiff's classes.
+const DEFAULTED: &str = "ingress.skiff.io/class-is-defaulted";
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
 /// The controller whose defaults an Ingress expects. The annotations of both apply in either case.
@@ -17,32 +20,64 @@ const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 pub enum Dialect {
     Nginx,
     Traefik,
+    /// The Ingress is marked for neither, and has always been treated as nginx would, because it names the class `skiff`
+    /// or its cluster is older. It keeps those defaults, but not the short timeout.
+    Unmarked,
 }
 
-/// `None` if skiff does not serve the Ingress.
+/// Returns the name of skiff's class that serves the Ingress, or `None`.
 ///
-/// One without a class, or with that of k3s, is served only if no other controller can be meant: there is no class of
-/// another controller, and the Ingress does not date from before skiff had an ingress controller.
-pub fn dialect(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>]) -> Option<Dialect> {
-    let meta = ingress.meta();
+/// One without a class, or with that of k3s, is served only if no other controller can be meant, and if the Ingress does
+/// not date from before skiff had an ingress controller.
+pub fn serving_class<'c>(
+    ingress: &ObjectRef,
+    classes: &'c [ObjectView<IngressClass>],
+    state: &State,
+) -> Option<&'c str> {
     let name = class_name(ingress);
-    let name = name.as_deref();
+    if let Some(class) = classes.iter().find(|class| Some(class.name()) == name.as_deref()) {
+        return is_own(class).then(|| class.name());
+    }
+    if name.as_deref().is_some_and(|name| !is_of_k3s(name, state)) {
+        return None;
+    }
 
-    let is_served = match classes.iter().find(|class| Some(class.name()) == name) {
-        Some(class) => is_own(class),
-        None => {
-            let packaged = classes.iter().find(|class| class.name() == CLASS);
-            let times = packaged.and_then(|class| class.meta().creation_timestamp).zip(meta.creation_timestamp);
-            let is_new = times.is_some_and(|(since, at)| since.secs_since(at) <= CLASS_DELAY_SECS);
-            let has_default = classes.iter().any(|class| is_own(class) && is_default(class));
-            matches!(name, None | Some(TRAEFIK)) && (has_default || (is_new && classes.iter().all(is_own)))
-        }
+    let packaged = classes.iter().find(|class| class.name() == CLASS);
+    let times = packaged.and_then(|class| class.meta().creation_timestamp).zip(ingress.meta().creation_timestamp);
+    let is_new = times.is_some_and(|(since, at)| since.secs_since(at) <= CLASS_DELAY_SECS);
+    let may_be_meant = |class: &ObjectView<IngressClass>| {
+        class.spec.controller == crate::traefik::CONTROLLER
+            || (name.is_none() && is_default(class))
+            || state.older_classes.as_ref().is_none_or(|older| older.contains(class.name()))
     };
-    let is_for_traefik = match name {
-        Some(name) => name == TRAEFIK,
-        None => meta.annotations.keys().any(|key| key.starts_with(traefik::PREFIX)),
-    };
-    is_served.then_some(if is_for_traefik { Dialect::Traefik } else { Dialect::Nginx })
+    if is_new && !classes.iter().any(|class| !is_own(class) && may_be_meant(class)) {
+        return Some(CLASS);
+    }
+    classes.iter().find(|class| is_own(class) && is_default(class)).map(|class| class.name())
+}
+
+pub fn dialect(ingress: &ObjectRef, state: &State) -> Dialect {
+    // A class that the API has filled in does not tell which controller the author had in mind.
+    let name = class_name(ingress);
+    let has_chosen_skiff = name.as_deref() == Some(CLASS) && ingress.meta().annotation(DEFAULTED).is_none();
+    let is_of_k3s_user = state.has_k3s_defaults && !has_chosen_skiff;
+    let is_marked = |prefix| ingress.meta().annotations.keys().any(|key| key.starts_with(prefix));
+    match name.as_deref() {
+        Some(name) if is_of_k3s(name, state) => Dialect::Traefik,
+        Some(name) if name.contains("nginx") => Dialect::Nginx,
+        _ if is_marked(traefik::PREFIX) && (name.is_none() || is_of_k3s_user) => Dialect::Traefik,
+        _ if is_marked(annotations::PREFIX) => Dialect::Nginx,
+        _ if is_of_k3s_user => Dialect::Traefik,
+        _ => Dialect::Unmarked,
+    }
+}
+
+/// The class `skiff` has the addresses of the nodes, so the advice must not lead private sites there.
+pub fn missing_class(name: &str) -> String {
+    format!(
+        "there is no IngressClass {name:.253}: create it with the controller {CONTROLLER}. If its sites are private, give \
+         it an address of its own with the annotation {IPS_ANNOTATION}, or they are served on all addresses of the nodes"
+    )
 }
 
 /// The warning for an Ingress that skiff does not serve. `None` if another controller seems to.
@@ -67,10 +102,7 @@ pub fn why_unserved(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>]) -
     let message = match name.as_deref() {
         None => format!("the Ingress has no class, and none is the default: set ingressClassName, {make_default}"),
         Some(TRAEFIK) => format!("there is no IngressClass {TRAEFIK}: use the class {CLASS}, {make_default}"),
-        Some(name) => format!(
-            "there is no IngressClass {name:.253}: use the class {CLASS}, or create this one with the controller \
-             {CONTROLLER}"
-        ),
+        Some(name) => missing_class(name),
     };
     Some(Problem("NotServed", message))
 }
@@ -78,6 +110,10 @@ pub fn why_unserved(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>]) -
 fn class_name(ingress: &ObjectRef) -> Option<String> {
     let annotated = || ingress.meta().annotation("kubernetes.io/ingress.class").map(str::to_owned);
     ingress.view::<Ingress>().spec.ingress_class_name.clone().or_else(annotated)
+}
+
+fn is_of_k3s(name: &str, state: &State) -> bool {
+    name == TRAEFIK || state.chart.ingress_class.as_deref() == Some(name)
 }
 
 fn is_own(class: &ObjectView<IngressClass>) -> bool {

@@ -10,6 +10,7 @@ mod backend_tls;
 mod canary;
 mod challenges;
 mod class;
+mod class_addresses;
 mod directives;
 mod external;
 mod filters;
@@ -27,6 +28,7 @@ mod memo;
 mod references;
 mod reservations;
 mod route;
+mod routers;
 mod snippets;
 mod traefik;
 
@@ -42,9 +44,10 @@ pub use memo::Memo;
 use super::CLASS;
 use super::expression::{Anchor, Expression};
 use super::rule::{Backend, Filter, Policy, Protocol, Rule, Sequence, Source, Upstream};
-use super::settings::{Annotations, Settings, Unused};
+use super::settings::{self, Annotations, Settings, Unused};
 use super::status::shorten;
 use super::table::Table;
+use super::traefik::state::{State, Wishes};
 use super::trust::{Bundle, Fingerprint};
 use super::verdict::Verdict;
 use skiff_client::quarantine::{self, Working};
@@ -83,8 +86,10 @@ pub struct Translation {
     pub warnings: Vec<ObjectEvent>,
     pub verdicts: HashMap<Key, Verdict>,
     pub references: References,
-    /// The Services that reserve addresses for Gateways.
+    /// The Services that reserve addresses for Gateways and IngressClasses.
     pub services: BTreeMap<Key, Tree>,
+    /// The addresses of each IngressClass that has its own.
+    pub published: Vec<Vec<IpAddr>>,
 }
 
 /// The objects that routes refer to and may use, whether they exist or not.
@@ -125,6 +130,8 @@ struct Translator<'a> {
     /// By namespace and host.
     host_snippets: BTreeMap<(String, String), snippets::HostSnippet>,
     hosts: hosts::Hosts,
+    classes: class_addresses::Classes,
+    routers: routers::Routers,
     isolation: isolation::Isolation,
     usage: limits::Usage,
     /// The messages of the warnings for each object.
@@ -137,7 +144,7 @@ pub fn unless_quarantined(object: &ObjectRef) -> Option<Working> {
 }
 
 pub fn route_kinds() -> Vec<&'static Kind> {
-    [&INGRESS, &INGRESS_CLASS, &NAMESPACE].into_iter().chain(KINDS).collect()
+    [&INGRESS, &INGRESS_CLASS, &NAMESPACE].into_iter().chain(KINDS).chain(crate::traefik::KINDS).collect()
 }
 
 /// Whether every defined Gateway API resource has been listed.
@@ -162,16 +169,26 @@ pub fn translate(inputs: Inputs<'_>, memo: &mut Memo) -> Translation {
         closed_hosts: HashMap::new(),
         host_snippets: BTreeMap::new(),
         hosts: hosts::Hosts::default(),
+        classes: class_addresses::Classes::default(),
+        routers: routers::Routers::new(State::of(inputs.routes)),
         isolation: isolation::Isolation::default(),
         usage: limits::Usage::default(),
         warned: HashMap::new(),
     };
     translator.settings();
+    translator.read_class_addresses();
+    translator.read_default_tls_options();
 
-    // Ingresses decide the protocol of their ports, and Gateways which hosts are left for Ingresses.
+    // Ingresses and routers decide the protocol of their ports, and Gateways which hosts are left for them.
     let ingresses = translator.served_ingresses();
-    translator.gateways(&ingresses.one_for_each_namespace());
+    translator.open_routers();
+    let mut namespaces = HashSet::new();
+    let users = ingresses.sources().chain(translator.routers.sources());
+    let users: Vec<Source> = users.filter(|source| namespaces.insert(source.namespace())).cloned().collect();
+    translator.gateways(&Vec::from_iter(&users));
     translator.ingresses(ingresses);
+    translator.read_default_tls_store();
+    translator.reserve_class_addresses();
 
     translator.report_taken_ports();
     translator.challenges();
@@ -209,8 +226,10 @@ impl References {
 impl Translator<'_> {
     fn settings(&mut self) {
         let Some(class) = self.inputs.routes.object(&INGRESS_CLASS.key("", CLASS)) else { return };
-        let mut annotations = Annotations::new(&class.meta().annotations, "ingress.skiff.io/");
-        self.out.table.settings = Settings::read(&mut annotations);
+        let mut annotations = Annotations::new(&class.meta().annotations, settings::PREFIX);
+        self.out.table.settings = Settings::read(&mut annotations, &self.routers.state.chart);
+        // The leader follows these, and here they are only checked.
+        Wishes::read(&mut annotations);
         for Unused { reason, message, .. } in annotations.unused() {
             self.warn(&Source { kind: &INGRESS_CLASS, object: class.clone() }, Problem(reason, message));
         }
@@ -266,7 +285,8 @@ impl Translator<'_> {
 
     fn status(&mut self, source: &Source, status: impl FnOnce(&[IpAddr]) -> Tree) {
         if let Some(addresses) = self.inputs.addresses {
-            self.out.statuses.push((source.clone(), status(addresses)));
+            let own = self.addresses_of(source);
+            self.out.statuses.push((source.clone(), status(own.as_deref().unwrap_or(addresses))));
         }
     }
 
@@ -274,6 +294,7 @@ impl Translator<'_> {
         let (sequence, successes) = (self.sequence(), OnceLock::new());
         Arc::new(Rule {
             source: source.clone(),
+            frontend: self.frontend_of(source),
             filters,
             backends,
             policy,

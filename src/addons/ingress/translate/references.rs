@@ -116,6 +116,22 @@ impl Translator<'_> {
         Ok(self.bundles.entry(keys).or_insert(Bundle::new(pems.join("\n"))).clone())
     }
 
+    /// The CA certificates in Secrets and ConfigMaps of the namespace of `source`, which all have to be valid.
+    pub(super) fn named_authorities(
+        &mut self,
+        source: &Source,
+        names: &[(&Kind, &str)],
+    ) -> Result<Arc<Bundle>, Problem> {
+        let reference = |(kind, name): &(&Kind, &str)| ObjectReference {
+            kind: Some(kind.kind.to_string()),
+            name: (*name).to_owned(),
+            ..ObjectReference::default()
+        };
+        let mut unresolved = None;
+        let bundle = self.authorities(source, &Vec::from_iter(names.iter().map(reference)), &mut unresolved);
+        unresolved.map_or(bundle, Err)
+    }
+
     fn authority(&mut self, source: &Source, to: &ObjectReference) -> Result<(Key, Arc<str>), Problem> {
         let Some(kind) = [&CONFIG_MAP, &SECRET].into_iter().find(|kind| to.is(kind)) else {
             let reason = if *source.kind == GATEWAY { "InvalidCACertificateKind" } else { "InvalidKind" };
@@ -222,7 +238,8 @@ fn endpoints(slices: &[ObjectView<EndpointSlice>], port_name: &str) -> Vec<Socke
 
 fn read_authority(kind: &Kind, object: &ObjectRef) -> Option<Arc<str>> {
     let tree = object.tree();
-    let entry = |field| tree.get(field)?.get("ca.crt");
+    // The second name is Traefik's.
+    let entry = |field| tree.get(field).and_then(|data| data.get("ca.crt").or(data.get("tls.ca")));
     let pem = match entry("data") {
         Some(plain) if *kind == CONFIG_MAP => plain.as_str().map(|pem| pem.replace('\u{feff}', "")),
         encoded => encoded.or(entry("binaryData")).and_then(decode),

@@ -1,21 +1,27 @@
 //! The annotations of Traefik: where an Ingress is served, and how a Service is reached.
 //!
-//! skiff has the two entry points of k3s: `web` is its HTTP port, and `websecure` its HTTPS port.
+//! skiff has the two entry points of k3s: `web` is its HTTP port, and `websecure` its HTTPS port. The values of the
+//! chart can add further ones.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::StatusCode;
+
 use skiff_object::StringMap;
 use skiff_object::kind::SERVICE;
-use skiff_object::view::{IngressBackend, IngressPort, Service};
+use skiff_object::view::{Ingress, IngressBackend, IngressPath, IngressPort, Service};
 
-use super::annotations::{AFFINITY_COOKIE, cookie_name};
+use super::annotations::{AFFINITY_COOKIE, Options, cookie_name};
 use super::ingress_class::Dialect;
 use super::{Problem, Translator, guards};
-use crate::rule::{Protocol, Source};
+use crate::rule::{Filter, Policy, Protocol, Reach, Source, Upstream};
 use crate::settings::{Annotations, Parsed, Unused, boolean, list, string};
+use crate::table::{Frontend, PortProtocol};
+use crate::traefik::chart::{Chart, WEB, WEBSECURE};
 
 pub const PREFIX: &str = "traefik.ingress.kubernetes.io/";
+pub const TLS_OPTIONS: &str = "router.tls.options";
 /// Traefik waits for a backend without any limit, and long polls rely on that.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -26,6 +32,8 @@ pub enum EntryPoints {
     Web,
     /// Plain HTTP is redirected.
     WebSecure,
+    /// Only further ones, which the chart defines.
+    Further,
     /// Only ones that the user had added to Traefik, usually for an internal network. Requests get status 503.
     Unknown,
 }
@@ -43,6 +51,8 @@ pub enum PathMatcher {
 pub struct ServiceOptions {
     pub protocol: Option<Protocol>,
     pub affinity_cookie: Option<Arc<str>>,
+    /// The name of a ServersTransport.
+    pub transport: Option<String>,
     /// Whether it has a guard that cannot be applied.
     pub is_closed: bool,
 }
@@ -62,6 +72,8 @@ impl Translator<'_> {
         let affinity_cookie = is_sticky.then(|| cookie.unwrap_or_else(|| AFFINITY_COOKIE.into()));
         from.take("service.passhostheader", |text| boolean(text)?.then_some(()).ok_or("true"));
 
+        let transport = from.take("service.serverstransport", string);
+
         let mut is_closed = false;
         for Unused { name, value, reason, message } in from.unused() {
             let mut message = format!("Service {}: {message}", to.name);
@@ -71,12 +83,79 @@ impl Translator<'_> {
             }
             self.warn(source, Problem(reason, message));
         }
-        ServiceOptions { protocol, affinity_cookie, is_closed }
+        ServiceOptions { protocol, affinity_cookie, transport, is_closed }
+    }
+
+    /// Adds what the Middlewares and the TLSOption of an Ingress ask for, or closes the Ingress.
+    pub(super) fn read_traefik_objects(&mut self, source: &Source, options: &mut Options) {
+        let consequence = |annotation: &str, Problem(reason, why)| {
+            Problem(reason, format!("{PREFIX}{annotation}: {why}; {}", guards::CONSEQUENCE))
+        };
+
+        if !options.middlewares.is_empty() {
+            match self.named_chain(source, &options.middlewares) {
+                Ok(chain) => chain.add_to(&mut options.filters, &mut options.policy),
+                Err(problem) => {
+                    self.warn(source, consequence("router.middlewares", problem));
+                    options.filters = vec![Filter::Respond(StatusCode::SERVICE_UNAVAILABLE)];
+                }
+            }
+        }
+
+        let Some(name) = &options.tls_options else { return };
+        let ingress = source.object.view::<Ingress>();
+        let hosts = ingress.spec.rules.iter().map(|rule| rule.host.as_str());
+        match self.named_tls_options(source, name, hosts) {
+            Ok(found) => options.policy.tls_options = found,
+            Err(problem) => {
+                self.warn(source, consequence(TLS_OPTIONS, problem));
+                self.close_whole_hosts(source, &format!("{PREFIX}{TLS_OPTIONS}"));
+                options.filters = vec![Filter::Respond(StatusCode::SERVICE_UNAVAILABLE)];
+            }
+        }
+        // A proxy in front can vouch for TLS, but not for the client's certificate.
+        if options.policy.tls_options.as_ref().is_some_and(|found| found.required_client().is_some()) {
+            options.policy.reach = Reach::Tls;
+        }
+    }
+
+    /// Opens the ports of the further entry points of an Ingress.
+    pub(super) fn further_ports(&mut self, source: &Source, options: &Options) -> Vec<(u16, Frontend)> {
+        let tls_setting = format!("{PREFIX}router.tls");
+        let mut annotations = source.object.meta().annotations.iter();
+        let has_tls =
+            annotations.any(|(key, value)| key.to_lowercase().starts_with(&tls_setting) && boolean(value) != Ok(false));
+        let protocol = if has_tls { PortProtocol::Tls } else { PortProtocol::Http };
+        options.further_entry_points.iter().filter_map(|name| self.open_entry_point(source, name, protocol)).collect()
+    }
+
+    /// An Ingress's backends are not verified without a ServersTransport, so one that fails closes nothing.
+    pub(super) fn through_transport(
+        &mut self,
+        source: &Source,
+        service: &ServiceOptions,
+        upstream: Arc<Upstream>,
+        policy: &mut Policy,
+    ) -> Arc<Upstream> {
+        let Some(name) = service.transport.as_ref().filter(|_| self.routers.state.has_served) else {
+            return upstream;
+        };
+        self.with_transport(source, name, &upstream, policy).unwrap_or_else(|problem| {
+            self.remark(source, problem);
+            upstream
+        })
     }
 }
 
+/// Returns the length of the rule that Traefik makes of a path of an Ingress.
+pub fn priority(host: &str, path: &IngressPath) -> i64 {
+    let of_host = if host.is_empty() { 0 } else { "Host(``) && ".len() + host.len() };
+    let matcher = if path.path_type == "Exact" { "Path(``)" } else { "PathPrefix(``)" };
+    (of_host + matcher.len() + path.path.len()) as i64
+}
+
 /// Traefik's rule. It does not know `appProtocol`, which says it better.
-fn is_tls_port(service: &Service, wanted: &IngressPort) -> bool {
+pub fn is_tls_port(service: &Service, wanted: &IngressPort) -> bool {
     let is_named = !wanted.name.is_empty();
     let mut ports = service.spec.ports.iter().filter(|port| port.protocol != "UDP");
     match ports.find(|port| if is_named { port.name == wanted.name } else { port.port == wanted.number }) {
@@ -86,7 +165,7 @@ fn is_tls_port(service: &Service, wanted: &IngressPort) -> bool {
     }
 }
 
-fn scheme(text: &str) -> Parsed<Protocol> {
+pub fn scheme(text: &str) -> Parsed<Protocol> {
     match text.to_ascii_lowercase().as_str() {
         "http" => Ok(Protocol::Http),
         "https" => Ok(Protocol::Https),
@@ -95,10 +174,21 @@ fn scheme(text: &str) -> Parsed<Protocol> {
     }
 }
 
-/// Also returns a warning if the annotation names an entry point that skiff lacks.
-pub fn entry_points(from: &mut Annotations<'_>, all: &StringMap) -> (EntryPoints, Option<Problem>) {
-    let listed = from.take("router.entrypoints", string).unwrap_or_default();
+/// Also returns the further entry points, and a warning if the annotation names one that skiff lacks.
+pub fn entry_points(
+    from: &mut Annotations<'_>,
+    all: &StringMap,
+    chart: &Chart,
+) -> (EntryPoints, Vec<String>, Option<Problem>) {
+    let mut listed = from.take("router.entrypoints", string).unwrap_or_default().to_ascii_lowercase();
+    if listed.is_empty() {
+        let defaults = chart.entry_points.iter().filter(|(_, it)| it.is_default).map(|(name, _)| name.as_str());
+        listed = Vec::from_iter(defaults).join(",");
+    }
     let names: Vec<&str> = list(&listed).collect();
+    let others = names.iter().copied().filter(|name| !matches!(*name, WEB | WEBSECURE));
+    let (further, unknown): (Vec<&str>, Vec<&str>) =
+        others.partition(|name| chart.entry_points.get(*name).is_some_and(|it| it.port.is_some()));
     let has = |name| names.is_empty() || names.contains(&name);
 
     // A router with any TLS setting ignores plain requests.
@@ -107,19 +197,25 @@ pub fn entry_points(from: &mut Annotations<'_>, all: &StringMap) -> (EntryPoints
         all.iter().any(|(key, value)| key.to_lowercase().starts_with(&tls_settings) && !value.is_empty());
     let needs_tls = from.take("router.tls", boolean).unwrap_or(has_tls_settings);
 
-    let entry_points = match (has("web"), has("websecure")) {
+    let entry_points = match (has(WEB), has(WEBSECURE)) {
+        (false, false) if !further.is_empty() => EntryPoints::Further,
         (false, false) => EntryPoints::Unknown,
         (false, true) => EntryPoints::WebSecure,
         (true, _) if needs_tls => EntryPoints::WebSecure,
         (true, false) => EntryPoints::Web,
         (true, true) => EntryPoints::Both,
     };
-    let warning = names.iter().find(|name| !matches!(**name, "web" | "websecure")).map(|name| {
+    let warning = unknown.first().map(|name| {
         let consequence = if entry_points == EntryPoints::Unknown { "; all requests get status 503" } else { "" };
-        let message = format!("there is no entry point {name:.200}, only web and websecure{consequence}");
+        let message = format!("there is no entry point {name:.200} besides web and websecure{consequence}");
         Problem("UnknownEntryPoint", message)
     });
-    (entry_points, warning)
+    (entry_points, further.into_iter().map(str::to_owned).collect(), warning)
+}
+
+/// An empty list is more likely a broken template than a decision.
+pub fn names(text: &str) -> Parsed<Vec<String>> {
+    Some(Vec::from_iter(list(text).map(str::to_owned))).filter(|names| !names.is_empty()).ok_or("a list of names")
 }
 
 pub fn path_matcher(text: &str) -> Parsed<PathMatcher> {

@@ -8,6 +8,7 @@ mod kernel_options;
 mod machine;
 mod policies;
 mod ports;
+mod traefik;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -70,6 +71,7 @@ async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
             findings.extend(joining::of_server(&config, may_wait).await);
             findings.extend(deprecated::check(&config.kubeconfig).await);
             findings.extend(policies::check(&config).await);
+            findings.extend(traefik::check(&config).await);
             findings
         }
         Ok(Task::Agent(config)) => {

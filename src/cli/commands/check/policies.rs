@@ -3,7 +3,7 @@
 //! Up to version 0.4.0, no policy applied to the services of a pod's own node, so such pods may work until the upgrade.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use skiff_object::view::{NetworkPolicy, Pod, Service};
 use skiff_object::{Options, Timestamp, TreePath, User};
 use skiff_status::Process;
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const PODS_NAMED_MAX: usize = 200;
 const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
@@ -31,13 +31,7 @@ pub async fn check(config: &ServerConfig) -> Vec<Finding> {
         return Vec::new();
     }
 
-    // The running server may have flags that this command was not given.
-    let running = Process::read(&config.data_dir).ok().flatten().filter(Process::is_running);
-    let kubeconfig = running.and_then(|process| process.kubeconfig).unwrap_or_else(|| config.kubeconfig.clone());
-    if !kubeconfig.exists() {
-        return Vec::new();
-    }
-
+    let Some(kubeconfig) = kubeconfig_of(config) else { return Vec::new() };
     let reading = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig));
     match reading.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(cluster) => {
@@ -46,6 +40,14 @@ pub async fn check(config: &ServerConfig) -> Vec<Finding> {
         }
         Err(error) => vec![Finding::Warning(format!("cannot ask the server for NetworkPolicies: {error:#}"))],
     }
+}
+
+/// Returns `None` before the first start.
+pub fn kubeconfig_of(config: &ServerConfig) -> Option<PathBuf> {
+    // The running server may have flags that this command was not given.
+    let running = Process::read(&config.data_dir).ok().flatten().filter(Process::is_running);
+    let kubeconfig = running.and_then(|process| process.kubeconfig).unwrap_or_else(|| config.kubeconfig.clone());
+    Some(kubeconfig).filter(|path| path.exists())
 }
 
 /// Reads pods only in the namespaces that have an egress policy.

@@ -42,6 +42,10 @@ impl Plugin for DefaultIngressClass {
             && let Some(class) = newest(on, "ingressclasses.networking.k8s.io", &[INGRESS])
         {
             ingress.set("spec.ingressClassName", class.key().name());
+            // The built-in ingress gives the defaults of k3s only to an Ingress whose author has not chosen skiff.
+            if class.tree().text("spec.controller") == "skiff.io/ingress" {
+                ingress["metadata"]["annotations"]["ingress.skiff.io/class-is-defaulted"] = "true".into();
+            }
         }
         Ok(())
     }

@@ -1,0 +1,124 @@
+//! The floating addresses of IngressClasses.
+//!
+//! A class gets its addresses as a Gateway does. Its routes answer only there, also while the addresses are pending,
+//! because such a class is often for a private network. The routes of the packaged class also answer on the nodes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+
+use super::addresses::{Request, assigned, service};
+use super::{Problem, Translator};
+use crate::rule::Source;
+use crate::settings::list;
+use crate::table::Frontend;
+use crate::trust::fingerprint;
+use crate::{CLASS, CONTROLLER};
+use skiff_base::hex::hex;
+use skiff_object::Key;
+use skiff_object::kind::{INGRESS_CLASS, SERVICE};
+use skiff_object::view::servicelb::{DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
+use skiff_object::view::{IngressClass, Service};
+
+const NAMESPACE: &str = "kube-system";
+
+#[derive(Default)]
+pub struct Classes {
+    /// Only the classes that ask for addresses are here.
+    by_name: HashMap<String, Class>,
+    /// The names of those classes, by the keys of their routes.
+    of_routes: HashMap<Key, String>,
+}
+
+struct Class {
+    source: Source,
+    frontend: Frontend,
+    service: Key,
+    /// It is `None` if the annotations are invalid.
+    request: Option<(String, Vec<IpAddr>)>,
+    addresses: Result<Vec<IpAddr>, Problem>,
+}
+
+impl Translator<'_> {
+    pub(super) fn read_class_addresses(&mut self) {
+        for (index, source) in self.oldest_first(&[&INGRESS_CLASS]).into_iter().enumerate() {
+            let is_own = source.object.view::<IngressClass>().spec.controller == CONTROLLER;
+            let Some(request) = self.address_request(&source).filter(|_| is_own) else { continue };
+
+            let name = source.object.key().name().to_owned();
+            let id = hex(&fingerprint([&name])[..4]);
+            let service = SERVICE.key(NAMESPACE, &format!("ingress-{:.40}-{id}", name.replace('.', "-")));
+            self.out.references.services.insert(service.clone());
+            let stored = self.inputs.services.get::<Service>(&service);
+            let addresses =
+                request.clone().and_then(|(_, requested)| assigned(service.name(), stored.as_deref(), requested));
+
+            let frontend = if name == CLASS { Frontend::Shared } else { Frontend::Class(index) };
+            match &addresses {
+                Ok(addresses) if frontend != Frontend::Shared => {
+                    self.out.table.addresses.extend(addresses.iter().map(|it| (*it, frontend)))
+                }
+                Ok(_) => (),
+                Err(problem) => self.warn(&source, problem.clone()),
+            }
+            self.out.published.extend(addresses.clone());
+            self.classes.by_name.insert(name, Class { source, frontend, service, request: request.ok(), addresses });
+        }
+    }
+
+    /// Returns the pool and the addresses that a class asks for, or `None` if it shares the addresses of the nodes.
+    fn address_request(&self, class: &Source) -> Option<Result<(String, Vec<IpAddr>), Problem>> {
+        let meta = class.object.meta();
+        let parsed = list(meta.annotation(IPS_ANNOTATION).unwrap_or_default()).map(str::parse).collect();
+        let Ok::<Vec<IpAddr>, _>(mut requested) = parsed else {
+            return Some(Err(Problem("InvalidAnnotation", format!("{IPS_ANNOTATION} must list IP addresses"))));
+        };
+        let mut pool = meta.annotation(POOL_ANNOTATION).map(str::trim);
+
+        if class.object.key().name() == CLASS && pool.is_none() && requested.is_empty() {
+            let chart = &self.routers.state.chart;
+            pool = chart.pool.as_deref();
+            // The load balancer of k3s has only the addresses of the nodes, so users name one of those.
+            let of_nodes = self.inputs.addresses.unwrap_or_default();
+            requested.extend(chart.addresses.iter().filter(|address| !of_nodes.contains(address)));
+        }
+        let pool = pool.filter(|pool| !pool.eq_ignore_ascii_case(NODES_POOL));
+        let pool = pool.or((!requested.is_empty()).then_some(DEFAULT_POOL))?;
+        Some(Ok((pool.to_owned(), requested)))
+    }
+
+    pub(super) fn join_class(&mut self, route: &Source, name: &str) {
+        let Some(class) = self.classes.by_name.get(name) else { return };
+        let problem = class.addresses.clone().err().filter(|_| class.frontend != Frontend::Shared);
+        self.classes.of_routes.insert(route.object.key().clone(), name.to_owned());
+        if let Some(Problem(_, why)) = problem {
+            self.warn(route, Problem("AddressNotAssigned", format!("IngressClass {name} has no address: {why}")));
+        }
+    }
+
+    pub(super) fn frontend_of(&self, route: &Source) -> Frontend {
+        self.class_of(route).map_or(Frontend::Shared, |class| class.frontend)
+    }
+
+    /// Returns `None` if the route publishes the addresses of the nodes.
+    pub(super) fn addresses_of(&self, route: &Source) -> Option<Vec<IpAddr>> {
+        let class = self.class_of(route)?;
+        class.addresses.clone().ok().or((class.frontend != Frontend::Shared).then(Vec::new))
+    }
+
+    fn class_of(&self, route: &Source) -> Option<&Class> {
+        self.classes.by_name.get(self.classes.of_routes.get(route.object.key())?)
+    }
+
+    /// Has to follow all routes, since a Service lists their ports.
+    pub(super) fn reserve_class_addresses(&mut self) {
+        let table = &self.out.table;
+        for class in self.classes.by_name.values().filter(|_| self.inputs.addresses.is_some()) {
+            let Some((pool, addresses)) = &class.request else { continue };
+            let open = table.ports.keys().filter(|(_, frontend)| *frontend == class.frontend).map(|(port, _)| *port);
+            let ports: BTreeSet<u16> = open.chain([table.settings.http_port, table.settings.https_port]).collect();
+            let request =
+                Request { pool, addresses, ports, labels: Default::default(), annotations: Default::default() };
+            self.out.services.insert(class.service.clone(), service(&class.service, &class.source, request));
+        }
+    }
+}
