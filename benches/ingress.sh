@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# benches/ingress.sh BINARY - the ingress proxy against nginx, with the same backend, certificate and load.
+# benches/ingress.sh BINARY - the ingress proxy against nginx and Traefik, with the same backend, certificate and load.
 #
-# Runs in its own network namespace. Needs root, containerd, kubectl, nginx, wrk, curl, busybox, openssl and python3.
-# DURATION is the seconds of each load (4), ROUTES the number of Ingresses (1000).
+# Runs in its own network namespace. Needs root, containerd, kubectl, nginx, traefik, wrk, curl, busybox, openssl and python3.
+# DURATION is the seconds of each load (4), ROUTES the number of Ingresses, and later also of IngressRoutes (1000).
 set -euo pipefail
 binary=$(realpath "${1:?usage: benches/ingress.sh BINARY}")
-for program in containerd kubectl nginx wrk curl busybox openssl python3; do
+for program in containerd kubectl nginx traefik wrk curl busybox openssl python3; do
   command -v $program >/dev/null || { echo "$program is not installed" >&2; exit 1; }
 done
 [ "${2:-}" = isolated ] || exec "$(dirname "$0")/../tools/lab/isolate" --network loopback bash "$0" "$binary" isolated
@@ -31,9 +31,9 @@ start_nginx() { # NAME WORKERS CONFIGURATION
     http { access_log off; keepalive_requests 10000000; ${paths[*]} $3 }" >"$dir/$1.conf"
   nginx -e "$dir/log" -c "$dir/$1.conf" &
 }
-# Prints requests per second and the number of failures.
+# load PORT [HOST]: prints requests per second and the number of failures.
 load() {
-  wrk -t1 -c64 -d"${duration}s" "https://localhost:$1/" |
+  wrk -t1 -c64 -d"${duration}s" -H "Host: ${2:-localhost}" "https://localhost:$1/" |
     awk '/^Requests/ { rate = $2 } /Non-2xx/ { bad += $NF } /Socket errors/ { bad += $4 + $6 + $8 + $10 } END { printf "%d %d\n", rate, bad }'
 }
 
@@ -92,3 +92,27 @@ read -r rate middle slowest <<<"$changes"
 row "route changes under load" "$rate/s" 100/s
 row "from acknowledged to effective, median and maximum" "$middle, $slowest ms" "<= 50 ms"
 row "failed requests meanwhile" "$(cut -d' ' -f2 "$dir/changing")" 0
+
+ingress_route() { # NAME
+  echo "- {apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: $1}, spec: {entryPoints: [websecure], tls: {secretName: web},
+    routes: [{match: 'Host(\`$1.route.test\`) && PathPrefix(\`/\`)', services: [{name: web, port: 80}]}]}}"
+}
+{ printf 'apiVersion: v1\nkind: List\nitems:\n'; for number in $(seq "$routes"); do ingress_route "r$number"; done; } |
+  kubectl create --validate=false -f - >/dev/null
+traefik --global.checkNewVersion=false --providers.kubernetescrd --providers.kubernetesingress \
+  --entryPoints.web.address=:9080 --entryPoints.websecure.address=:9443 >>"$dir/log" 2>&1 &
+traefik=$! host=r$routes.route.test
+for port in 443 9443; do await curl -f --cacert "$dir/crt" -H "Host: $host" https://localhost:$port; done
+sleep 10
+
+row "PSS of the idle server, $routes IngressRoutes more" "$(pss)"
+row "PSS of the idle Traefik with the same objects" "$(awk '/^Pss:/ { printf "%.1f MiB", $2 / 1024 }' /proc/$traefik/smaps_rollup)"
+for _ in 1 2 3; do
+  load 443 >>"$dir/ingress.rates"
+  load 443 "$host" >>"$dir/route.rates"
+  load 9443 "$host" >>"$dir/traefik.rates"
+done
+row "Traefik through an IngressRoute" "$(median traefik)/s"
+row "skiff through an IngressRoute" "$(median route)/s"
+row "skiff's IngressRoute / skiff's Ingress" "$(awk "BEGIN { printf \"%.2f\", $(median route) / $(median ingress) }")" ">= 1.0"
+row "failed requests of all" "$(awk '{ n += $2 } END { print n }' "$dir"/*.rates)" 0
