@@ -98,6 +98,7 @@ async fn run_further(command: FurtherCommand) -> Result<()> {
     match command {
         FurtherCommand::Node(NodeCommand::Remove(flags)) => skiff_volume_commands::lost_node::remove(flags).await,
         FurtherCommand::Alert(AlertCommand::Test(flag)) => skiff_status::test_alerts(&flag.kubeconfig).await,
+        FurtherCommand::Access(command) => skiff_commands::access::run(command).await,
     }
 }
 

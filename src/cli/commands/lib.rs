@@ -2,6 +2,7 @@
 //!
 //! `skiff status`, `skiff kubectl`, the installer and the commands for snapshots and volumes have crates of their own.
 
+pub mod access;
 pub mod certificate;
 pub mod check;
 pub mod help;

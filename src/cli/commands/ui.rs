@@ -47,7 +47,7 @@ pub async fn open(kubeconfig: Option<&Path>, prints_url: bool) -> Result<()> {
 }
 
 /// Where other machines reach the server of `kubeconfig`.
-async fn advertised_address(kubeconfig: &Path) -> Option<SocketAddr> {
+pub(crate) async fn advertised_address(kubeconfig: &Path) -> Option<SocketAddr> {
     let versions = admin::send(kubeconfig, Method::GET, "/api", Bytes::new()).await.ok()?;
     let versions: serde_json::Value = serde_json::from_slice(&versions).ok()?;
     let address: SocketAddr = versions["serverAddressByClientCIDRs"][0]["serverAddress"].as_str()?.parse().ok()?;

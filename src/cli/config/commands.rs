@@ -6,7 +6,7 @@ use clap::{Args, CommandFactory, Subcommand};
 
 use crate::flags::Cli;
 use crate::local;
-use crate::values::DnsName;
+use crate::values::{DnsName, DurationValue};
 use crate::volume::YesFlag;
 
 #[derive(Debug, Subcommand)]
@@ -17,6 +17,9 @@ pub enum FurtherCommand {
     /// Try the receivers of alerts
     #[command(subcommand)]
     Alert(AlertCommand),
+    /// Give a colleague or a CI job access to one namespace
+    #[command(subcommand)]
+    Access(AccessCommand),
 }
 
 #[derive(Debug, Subcommand)]
@@ -29,6 +32,43 @@ pub enum NodeCommand {
 pub enum AlertCommand {
     /// Have a server send a test message and a sign of life
     Test(KubeconfigFlag),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AccessCommand {
+    /// Print a kubeconfig with a role in one namespace, for a limited time
+    Grant(GrantFlags),
+    /// List who has been granted access
+    List(KubeconfigFlag),
+    /// End an access at once
+    Revoke(AccessName),
+}
+
+#[derive(Debug, Args)]
+pub struct GrantFlags {
+    #[command(flatten)]
+    pub access: AccessName,
+    /// ClusterRole that applies in the namespace, such as view, edit or admin
+    #[arg(long, value_name = "ROLE", default_value = "view")]
+    pub role: String,
+    /// How long the access lasts, at least 10m
+    #[arg(long, value_name = "DURATION", default_value = "720h")]
+    pub ttl: DurationValue,
+    /// URL at which the holder reaches the API; by default a server's own address
+    #[arg(long, value_name = "URL")]
+    pub api_url: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct AccessName {
+    /// Name of the colleague or job, which becomes that of a service account
+    #[arg(value_name = "NAME")]
+    pub name: DnsName,
+    /// Namespace of the access
+    #[arg(long, short, value_name = "NAMESPACE")]
+    pub namespace: DnsName,
+    #[command(flatten)]
+    pub api: KubeconfigFlag,
 }
 
 #[derive(Debug, Args)]

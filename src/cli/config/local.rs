@@ -17,7 +17,7 @@ use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, restored};
 
 const CONFIG_VARIABLE: &str = "SKIFF_CONFIG_FILE";
 /// The subcommands that take settings from the files. `check` reads them as the server or agent does.
-const COMMANDS: [&str; 13] = [
+const COMMANDS: [&str; 14] = [
     "status",
     "token",
     "ui",
@@ -31,6 +31,7 @@ const COMMANDS: [&str; 13] = [
     "restore",
     "node",
     "alert",
+    "access",
 ];
 /// Settings that mean the same to the commands that read snapshots or backups as to the server, besides `s3-*`.
 const FOR_SNAPSHOTS: [&str; 6] =

@@ -12,6 +12,7 @@ pub mod deployment;
 pub mod disruption;
 pub mod endpoints;
 pub mod ephemeral;
+pub mod expired_access;
 pub mod gc;
 pub mod helm;
 pub mod job;
@@ -83,6 +84,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &ttl::CONTROLLER,
     &disruption::CONTROLLER,
     &stale_disruption::CONTROLLER,
+    &expired_access::CONTROLLER,
     &quota::CONTROLLER,
     &ephemeral::CONTROLLER,
     &volumes::claims::CONTROLLER,
