@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use skiff_object::kind::NODE;
-use skiff_object::node_sync::CURRENT;
+use skiff_object::node_sync::{CURRENT, ONLY_ANNOTATION};
 use skiff_object::view::Node;
 use skiff_object::{Body, Call, ObjectRef, Options, Tree};
 
@@ -88,7 +88,7 @@ pub fn is_known_to(node: &Node) -> bool {
 
 /// Returns the options of a renewal's read. It needs a server, which leaves out all of the Node but the lease.
 pub fn read_options() -> Options {
-    let other = vec![(CURRENT.into(), "1".into()), ("skiffAnnotation".into(), ANNOTATION.into())];
+    let other = vec![(CURRENT.into(), "1".into()), (ONLY_ANNOTATION.into(), ANNOTATION.into())];
     Options { other, ..Options::default() }
 }
 

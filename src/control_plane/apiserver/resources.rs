@@ -16,7 +16,7 @@ use super::pipeline::resolved_request::{no_such_method, no_such_resource};
 use super::respond::View;
 use super::route::{check_route, has_wrong_scope};
 use super::{aggregate, audit, body, costly, crd, endpoints, extension, negotiate, options, stream, subresources};
-use skiff_object::node_sync::QUIET;
+use skiff_object::node_sync::{ONLY_ANNOTATION, QUIET};
 use skiff_object::{self as object, Call, Encoding, Reply, Status, Verb};
 use skiff_resources::{Resource, metrics};
 
@@ -141,7 +141,7 @@ impl Api {
 
     async fn respond(&self, call: Call, view: View, late_error: Option<Status>) -> Result<Answer, Status> {
         let is_quiet = call.options.other(QUIET).is_some();
-        let annotation = call.options.other(node_sync::ONLY_ANNOTATION).map(str::to_owned);
+        let annotation = call.options.other(ONLY_ANNOTATION).map(str::to_owned);
         let answer = self.run_decided(call).await?;
         late_error.map_or(Ok(()), Err)?;
         audit::reply(&answer.reply, || view.shown(&answer.reply));

@@ -26,6 +26,8 @@ pub const DIGEST: &str = "skiffDigest";
 pub const QUIET: &str = "skiffQuiet";
 /// With this parameter, a node does not answer a read from its offline copy. Servers ignore it.
 pub const CURRENT: &str = "skiffCurrent";
+/// This parameter names the one annotation that a node wants of an object. Fail-over renews its lease with such reads.
+pub const ONLY_ANNOTATION: &str = "skiffAnnotation";
 
 /// Which of the node's objects a list confirms without sending them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,9 +14,6 @@ use skiff_object::node_sync::{DIGEST, Delta, SINCE, SYNC, Synced, differs_for_ot
 use skiff_object::tree::json;
 use skiff_object::{Event, List, ObjectRef, Revision, Status};
 
-/// This parameter names the one annotation that a node wants of an object. Fail-over renews its lease with such reads.
-pub const ONLY_ANNOTATION: &str = "skiffAnnotation";
-
 /// Returns the JSON of the object's name, its revision and the annotation `name`.
 pub fn with_only_annotation(object: &ObjectRef, name: &str) -> Vec<u8> {
     let mut brief =
