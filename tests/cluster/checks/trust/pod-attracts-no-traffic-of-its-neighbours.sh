@@ -28,7 +28,7 @@ if case in frames:
 else:
     icmp = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
     icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, 255)
-    icmp.setsockopt(socket.SOL_IP, 15, 1)  # IP_FREEBIND
+    icmp.setsockopt(socket.IPPROTO_IPV6, 78, 1)  # IPV6_FREEBIND
     if case == "advertisement":
         icmp.bind((own6, 0))
         message = bytes.fromhex("8800 0000 2000 0000") + socket.inet_pton(socket.AF_INET6, v6) + b"\2\1" + own
