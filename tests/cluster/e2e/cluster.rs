@@ -14,6 +14,17 @@ use skiff_harness::{binary, require_root};
 
 pub const IMAGE_TWO: &str = "skiff.test/busybox:2";
 
+/// Returns the factor for time limits, as in the acceptance checks.
+pub fn slowdown() -> u64 {
+    std::env::var("CHECK_SLOWDOWN").map_or(1, |factor| factor.parse().expect("CHECK_SLOWDOWN is a whole number"))
+}
+
+/// Multiplies the time limit in an argument of kubectl.
+pub fn with_slowdown(argument: &str) -> String {
+    let secs = argument.strip_prefix("--timeout=").and_then(|limit| limit.strip_suffix('s')?.parse::<u64>().ok());
+    secs.map_or_else(|| argument.to_owned(), |secs| format!("--timeout={}s", secs * slowdown()))
+}
+
 pub struct Cluster {
     dir: tempfile::TempDir,
     server: Option<Process>,
@@ -88,7 +99,8 @@ impl Cluster {
 
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.kubectl);
-        command.arg("--kubeconfig").arg(self.kubeconfig()).args(["--namespace", &self.namespace]).args(args);
+        command.arg("--kubeconfig").arg(self.kubeconfig()).args(["--namespace", &self.namespace]);
+        command.args(args.iter().copied().map(with_slowdown));
         command.env("HOME", self.dir.path());
         command
     }
@@ -134,7 +146,7 @@ impl Cluster {
 
     /// Waits until `holds` returns true. Panics on timeout.
     pub fn wait(&self, what: &str, holds: impl Fn(&Self) -> bool) {
-        Wait::secs(60).every_ms(100).block_until(what, || holds(self));
+        Wait::secs(60 * slowdown()).every_ms(100).block_until(what, || holds(self));
     }
 
     /// Prints pods, events and the end of the server's log.

@@ -8,7 +8,7 @@ use skiff_harness::binary;
 use skiff_harness::cluster::node::{ctr, digest_of, import_busybox};
 use skiff_harness::command::{printed, run};
 
-use super::cluster::{Cluster, IMAGE};
+use super::cluster::{Cluster, IMAGE, slowdown, with_slowdown};
 
 /// Settings that avoid conflicts with other installations.
 const SETTINGS: &[(&str, &str)] = &[
@@ -35,6 +35,7 @@ impl Installation {
             .env("SKIFF_INSTALL_BINARY", binary())
             .env("SKIFF_INSTALL_BIN_DIR", &self.bin_dir)
             .env("SKIFF_DATA_DIR", &self.data_dir)
+            .env("SKIFF_INSTALL_WAIT_SECS", (120 * slowdown()).to_string())
             .output()
             .unwrap();
         let printed = printed(&output);
@@ -43,7 +44,7 @@ impl Installation {
 
     fn kubectl(&self, line: &str) -> String {
         let mut command = Command::new("kubectl");
-        command.arg("--kubeconfig").arg(self.data_dir.join("skiff.yaml")).args(line.split(' '));
+        command.arg("--kubeconfig").arg(self.data_dir.join("skiff.yaml")).args(line.split(' ').map(with_slowdown));
         run(command.env("HOME", &self.bin_dir))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Steps run in order against one cluster, each in a temporary namespace. A failed step does not stop the others.
 //! `E2E_ONLY=name` runs the steps whose name contains it, `SKIFF_BINARY` sets the program (this build by
-//! default), and `KUBECTL` the client.
+//! default), and `KUBECTL` the client. `CHECK_SLOWDOWN` multiplies the time limits.
 
 mod cluster;
 mod components;

@@ -27,7 +27,7 @@ install_cluster() {
 }
 
 # Each request takes the emulated processor from the suite, so they are rarer.
-run_suite() { in_checkout "LAB_POLL_SECS=3 tests/machine/beside.sh $1 env SKIFF_BINARY=/root/skiff E2E_ONLY=${E2E_ONLY:-} tools/lab/isolate /root/e2e"; }
+run_suite() { in_checkout "LAB_POLL_SECS=3 tests/machine/beside.sh $1 env CHECK_SLOWDOWN=8 SKIFF_BINARY=/root/skiff E2E_ONLY=${E2E_ONLY:-} tools/lab/isolate /root/e2e"; }
 
 SKIFF_VM_MEMORY=${SKIFF_VM_MEMORY:-4096} start 1 checks
 step install_cluster
