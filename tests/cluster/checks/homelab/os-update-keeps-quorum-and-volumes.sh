@@ -10,6 +10,7 @@ workload StatefulSet db 2 'volumes: [{name: d, persistentVolumeClaim: {claimName
 k patch statefulset db -p '{"spec":{"template":{"spec":{"containers":[{"name":"c","volumeMounts":[{"name":"d","mountPath":"/data"}]}]}}}}' >/dev/null
 within 90 k exec db-0 -- sh -c 'echo kept >/data/row' || broken "the volume is not mounted"
 home=$(places db)
+is_settled() { [ "$(places site | wc -w) $(places db)" = "2 $home" ]; }
 is_whole() { [ "$(on $admin_host skiff member status --kubeconfig $D/kc$admin_host | awk '$3 == "up"' | wc -l)" = 3 ]; }
 
 for i in 3 2 1; do
@@ -22,6 +23,6 @@ for i in 3 2 1; do
   boot $i
   within 90 "is_whole && ready n$i" || wrong "n$i does not come back: $(tail -n 1 $D/$i.log)"
   k uncordon n$i >/dev/null
-  within 90 '[ "$(places site | wc -w) $(places db)" = "2 $home" ]' || wrong "after n$i, the pods are on $(places site) and $(places db)"
+  within 90 is_settled || wrong "after n$i, the pods are on $(places site) and $(places db)"
 done
 is "the row" yes "$(works 'k exec db-0 -- grep kept /data/row')"; is "resets" '' "$(resets)"; tally
