@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `skiff status` reports what components say of their objects, and raises no alarm for Ingresses that are unusual but work.
-# Traefik's resources get a pointer to the docs.
+# A resource of Traefik that is not defined gets a pointer to the docs.
 . "$CHECKS/lib.sh"
 up; web default web
 route() { k create ingress $1 --class skiff --rule "$2" "${@:3}" >/dev/null 2>&1 || broken "no Ingress $1"; }
@@ -23,6 +23,6 @@ found() { on 1 skiff status --data-dir $D/1 -o json | jq -r '.workloads.problems
 expected='classless:GatewayNotProgrammed lost:AutoscalerInactive partial:ServiceMissing second:Conflict'
 within 170 'sleep 3; [[ $(found) = *classless*lost* ]]'
 is "the problems" "$expected" "$(found)"
-is "an IngressRoute" '.*--disable traefik.*' \
-  "$(on 1 skiff kubectl apply -f - 2>&1 <<<'{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: a}}')"
+is "an IngressRoute of another version" '.*docs/tasks/traefik.md.*' \
+  "$(on 1 skiff kubectl apply -f - 2>&1 <<<'{apiVersion: traefik.io/v1, kind: IngressRoute, metadata: {name: a}}')"
 tally
