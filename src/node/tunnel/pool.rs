@@ -148,7 +148,7 @@ impl ServerPool {
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * position).await;
                 match server.remote.ask(call).await {
-                    Ok(Err(status)) if skiff_client::outage::is_outage(&status) => Err(status),
+                    Ok(Err(status)) if may_differ_elsewhere(&status) => Err(status),
                     answer => answer.map_err(|failure| failure.status),
                 }
             })
@@ -169,6 +169,11 @@ impl ServerPool {
         }
         Err(failed)
     }
+}
+
+/// Returns whether this refusal may be due to the one server that gave it.
+fn may_differ_elsewhere(status: &Status) -> bool {
+    skiff_client::outage::is_outage(status) || status.is(Reason::TooManyRequests) || status.is(Reason::InternalError)
 }
 
 impl Backend for ServerPool {
