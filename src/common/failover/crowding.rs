@@ -33,9 +33,10 @@ pub fn crowded<'a>(
     let mut found: Vec<ObjectView<Pod>> =
         by_owner.into_values().filter_map(|replicas| newest_of_crowd(replicas, find)).collect();
     found.retain(|pod| {
+        let Some(storage) = mobility::of_storage(pod, find) else { return false };
         let mut later = returns.iter().filter(|it| pod.meta().creation_timestamp < Some(it.time));
-        later.any(|it| mobility::could_move_to(pod, it.node))
-            && mobility::of_storage(pod, find).is_some_and(|it| mobility::of_pod(pod, it, nodes) != Mobility::Stays)
+        later.any(|it| mobility::could_move_to(pod, it.node) && storage.is_reachable_from(it.node))
+            && mobility::of_pod(pod, &storage, nodes) != Mobility::Stays
     });
     found
 }

@@ -2,7 +2,9 @@
 
 use skiff_client::ObjectView;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
-use skiff_object::view::{AUTONOMOUS_LABEL, Node, Pod, Taint, node_matches, untolerated};
+use skiff_object::view::{
+    AUTONOMOUS_LABEL, Node, NodeSelector, PersistentVolume, Pod, Taint, node_matches, untolerated,
+};
 use skiff_object::{Key, ObjectRef, Tree, TreePath};
 
 /// The taints with these prefixes come and go with the state of a node.
@@ -21,18 +23,34 @@ pub enum Mobility {
     Stays,
 }
 
+/// This is what the volumes of a pod allow.
+#[derive(Clone, Debug)]
+pub struct Storage {
+    mobility: Mobility,
+    /// The node affinities of the volumes, such as their zones.
+    required_nodes: Vec<NodeSelector>,
+}
+
+impl Storage {
+    pub fn is_reachable_from(&self, node: &ObjectView<Node>) -> bool {
+        self.required_nodes.iter().all(|required| required.matches(&node.meta().labels, node.name()))
+    }
+}
+
 /// Finds an object by its key.
 pub type Lookup<'a> = &'a dyn Fn(&Key) -> Option<ObjectRef>;
 
-/// `storage` is the result of [`of_storage`], and `nodes` are all nodes.
-pub fn of_pod(pod: &ObjectView<Pod>, storage: Mobility, nodes: &[ObjectView<Node>]) -> Mobility {
+/// `nodes` are all nodes.
+pub fn of_pod(pod: &ObjectView<Pod>, storage: &Storage, nodes: &[ObjectView<Node>]) -> Mobility {
     let is_own = |node: &ObjectView<Node>| node.name() == pod.spec.node_name;
     let is_autonomous = nodes.iter().any(|node| is_own(node) && node.meta().label(AUTONOMOUS_LABEL) == Some("true"));
-    let has_other_place = nodes.iter().any(|node| !is_own(node) && selects(pod, node) && !is_reserved(pod, node));
+    let mut others = nodes.iter().filter(|node| !is_own(node));
+    let has_other_place =
+        others.any(|node| selects(pod, node) && !is_reserved(pod, node) && storage.is_reachable_from(node));
     if is_autonomous || !has_other_place || waits_for_its_node(pod) || names_its_node(pod) {
         return Mobility::Stays;
     }
-    of_owner(pod, storage)
+    of_owner(pod, storage.mobility)
 }
 
 fn of_owner(pod: &ObjectView<Pod>, storage: Mobility) -> Mobility {
@@ -47,24 +65,27 @@ fn of_owner(pod: &ObjectView<Pod>, storage: Mobility) -> Mobility {
 }
 
 /// Returns whether it takes the labels and taints of the other nodes to tell if this pod is exclusive.
-pub fn needs_whole_nodes(pod: &ObjectView<Pod>, storage: Mobility, node_count: usize) -> bool {
+pub fn needs_whole_nodes(pod: &ObjectView<Pod>, storage: &Storage, node_count: usize) -> bool {
     let has_selector =
         !pod.spec.node_selector.is_empty() || pod.spec.affinity.as_ref().is_some_and(|it| it.node_affinity.is_some());
-    (has_selector || node_count <= FEW_NODES) && of_owner(pod, storage) == Mobility::Exclusive
+    let is_restricted = has_selector || !storage.required_nodes.is_empty();
+    (is_restricted || node_count <= FEW_NODES) && of_owner(pod, storage.mobility) == Mobility::Exclusive
 }
 
 /// Returns what the pod's volumes allow, or `None` while a claim is missing or not bound.
-pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Mobility> {
+pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Storage> {
     let tree = pod.object().tree();
     let inline = tree.items("spec.volumes").iter().map(|volume| of_inline_volume(&tree, volume));
     let mut mobility = inline.max().unwrap_or(Mobility::Replaceable);
 
+    let mut required_nodes = Vec::new();
     for key in claim_keys(pod) {
         let claim = find(&key)?;
         let volume = find(&volume_key(&claim)?)?;
         mobility = mobility.max(of_claim(&claim.tree(), &volume.tree()));
+        required_nodes.extend(volume.view::<PersistentVolume>().required_nodes().cloned());
     }
-    Some(mobility)
+    Some(Storage { mobility, required_nodes })
 }
 
 /// Returns whether these two replicas have a volume in common that only one node may mount.
@@ -180,11 +201,11 @@ mod tests {
         let nodes =
             [("a", ""), ("b", "node.kubernetes.io/unschedulable"), ("c", "CriticalAddonsOnly")].map(|(name, taint)| {
                 let spec = json!({"taints": [{"key": taint, "effect": "NoSchedule"}]});
-                object(NODE.key("", name), &json!({"metadata": {"labels": {"name": name}}, "spec": spec}))
+                object(NODE.key("", name), &json!({"metadata": {"labels": {"name": name, "site": "a"}}, "spec": spec}))
             });
 
         let storage = of_storage(&pod, &|key| others.iter().find(|object| object.key() == key).cloned())?;
-        Some(of_pod(&pod, storage, &nodes.map(|node| ObjectView::new(&node).unwrap())))
+        Some(of_pod(&pod, &storage, &nodes.map(|node| ObjectView::new(&node).unwrap())))
     }
 
     #[test]
@@ -224,7 +245,9 @@ mod tests {
             ("ReadWriteMany", json!({"nfs": {}}), Replaceable),
             ("ReadWriteOnce", json!({"nfs": {}}), Exclusive),
             ("ReadWriteMany", json!({"hostPath": {}}), Stays),
-            ("ReadWriteOnce", driver_with("topology.kubernetes.io/zone"), Exclusive),
+            ("ReadWriteOnce", driver_with("site"), Exclusive),
+            // No other node is in this zone.
+            ("ReadWriteOnce", driver_with("name"), Stays),
             ("ReadWriteOnce", driver_with("topology.topolvm.io/node"), Stays),
         ] {
             let claim = json!({"spec": {"accessModes": [mode], "volumeName": "v"}});

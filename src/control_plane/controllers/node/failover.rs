@@ -215,7 +215,7 @@ fn replace_other_pods(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan)
     let nodes = snap.list::<Node>("");
     for pod in snap.pods_on_node(node.name()).iter().filter(|pod| is_worth_replacing(pod, node, &nodes)) {
         let storage = mobility::of_storage(pod, &|key| snap.object(key).cloned());
-        if storage.is_some_and(|storage| mobility::of_pod(pod, storage, &nodes) == Mobility::Replaceable) {
+        if storage.is_some_and(|storage| mobility::of_pod(pod, &storage, &nodes) == Mobility::Replaceable) {
             plan.delete(pod, None);
             plan.event(pod, EventType::Warning, "FailedOver", format!("Node {} does not answer", node.name()));
             plan.steps.push(Step::Resume);

@@ -11,7 +11,7 @@ use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, ObjectView};
 use skiff_cri::paths::Paths;
 use skiff_failover::lease::{Lease, Pods};
-use skiff_failover::mobility::{self, Mobility};
+use skiff_failover::mobility::{self, Mobility, Storage};
 use skiff_object::Options;
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::{Node, Pod};
@@ -35,7 +35,7 @@ pub struct Finder<'a> {
 struct Found {
     pods: Pods,
     /// The volumes of a pod never change, so they are read once.
-    storage: HashMap<String, Mobility>,
+    storage: HashMap<String, Storage>,
     whole_nodes: Option<WholeNodes>,
     /// No event announces the end of what this look has waited for.
     is_provisional: bool,
@@ -82,12 +82,12 @@ impl Finder<'_> {
 
         for pod in pods.iter().filter(|pod| !pod.is_terminal()) {
             let mut storage = match previous.storage.get(pod.uid()) {
-                Some(storage) => Some(*storage),
+                Some(storage) => Some(storage.clone()),
                 None => self.read_storage(pod).await,
             };
-            found.storage.extend(storage.map(|storage| (pod.uid().to_owned(), storage)));
+            found.storage.extend(storage.clone().map(|storage| (pod.uid().to_owned(), storage)));
             let needs_whole_nodes =
-                storage.is_some_and(|storage| mobility::needs_whole_nodes(pod, storage, nodes.len()));
+                storage.as_ref().is_some_and(|storage| mobility::needs_whole_nodes(pod, storage, nodes.len()));
             if found.whole_nodes.is_none() && needs_whole_nodes {
                 found.whole_nodes = self.complete(&mut nodes, previous.whole_nodes.clone()).await;
                 storage = storage.filter(|_| found.whole_nodes.is_some());
@@ -95,7 +95,7 @@ impl Finder<'_> {
             found.is_provisional |= storage.is_none();
 
             let is_listed = listed.remove(pod.uid()).is_some();
-            if storage.map_or(is_listed, |storage| mobility::of_pod(pod, storage, &nodes) == Mobility::Exclusive) {
+            if storage.map_or(is_listed, |storage| mobility::of_pod(pod, &storage, &nodes) == Mobility::Exclusive) {
                 found.pods.insert(pod.uid().to_owned(), format!("{}/{}", pod.namespace(), pod.name()));
             }
         }
@@ -132,7 +132,7 @@ impl Finder<'_> {
         Some(whole)
     }
 
-    async fn read_storage(&self, pod: &ObjectView<Pod>) -> Option<Mobility> {
+    async fn read_storage(&self, pod: &ObjectView<Pod>) -> Option<Storage> {
         let mut objects = Vec::new();
         for key in mobility::claim_keys(pod) {
             let claim = self.client.get(&PERSISTENT_VOLUME_CLAIM, key.namespace(), key.name()).await.ok()?;
