@@ -335,6 +335,11 @@ impl Container<'_> {
                 let what = format!("was killed for lack of memory; its limit is {limit}");
                 return self.problem("OutOfMemory", &what, remedies::MEMORY);
             }
+            "Fenced" => {
+                let remedy =
+                    "It starts again when its node reaches a server. Check that link, and the servers' quorum.";
+                return self.problem("Fenced", "was killed because its node lost the lease of fail-over", remedy);
+            }
             "StartError" => return self.known_problem(remedies::STARTS, "cannot start", exit.text("message")),
             _ => (),
         }

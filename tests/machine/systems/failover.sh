@@ -26,6 +26,7 @@ until_true() {
 acknowledged() { grep -aoP 'GET /\?\K\S+' "$D/judge.log"; }
 writes_on() { acknowledged | tail -n 1 | grep "^vm$1"; }
 lease_has() { k get node "vm$1" -o 'jsonpath={.spec.taints}{.metadata.annotations.failover\.skiff\.io/lease}' | grep -E "^\{$2.*Held"; }
+node_says() { k get node "vm$1" -o 'jsonpath={.status.conditions[*].message}' | grep "$2"; }
 
 start_cluster() {
   local number join=()
@@ -49,6 +50,18 @@ start_cluster() {
       ./skiff install agent --server $API --token $TOKEN >/dev/null; sync"
     until_true lease_has $number ''
   done
+}
+
+# With this option, softdog only logs its expiry.
+refuse_harmless_softdog() {
+  on 2 'modprobe softdog soft_noboot=1'
+  k apply -f - <<<"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: first}, spec: {replicas: 2, podManagementPolicy: Parallel,
+    selector: {matchLabels: {app: first}}, template: {metadata: {labels: {app: first}}, spec: {terminationGracePeriodSeconds: 0,
+      containers: [{name: c, image: 'skiff.test/busybox:1', command: [sleep, 1d], ports: [{containerPort: 1, hostPort: 8001}]}]}}}}"
+  until_true node_says 2 soft_noboot
+  k delete statefulset first --cascade=foreground
+  on 2 'rmmod softdog'
+  until_true lease_has 2 '"pods":\{\}'
 }
 
 start_writer() {
@@ -120,6 +133,7 @@ judge() {
 }
 
 step start_cluster
+step refuse_harmless_softdog
 step start_writer
 # Each round begins one fault later, so that both machines meet every fault.
 for ((turn = 0; turn < count; turn++)); do step survive "${FAULTS[(turn + turn / ${#FAULTS[@]}) % ${#FAULTS[@]}]}"; done

@@ -15,7 +15,7 @@ use nix::sys::signal::SigSet;
 use serde::{Deserialize, Serialize};
 
 use super::watchdog::Watchdog;
-use super::{remains, uptime};
+use super::{killed, remains, uptime};
 use skiff_cri::paths::Paths;
 use skiff_failover::fence::{Fence, Renewal};
 
@@ -107,7 +107,9 @@ impl Guard {
     /// Returns whether the pods can write nothing any more. If a step hangs, the watchdog resets the machine.
     fn end_pods(&mut self) -> bool {
         if !remains::kill(self.fence.pod_uids()) {
-            self.log("the node has lost its lease, so the pods that may start elsewhere were killed".into());
+            if self.log("the node has lost its lease, so the pods that may start elsewhere were killed".into()) {
+                killed::record(&self.paths, self.fence.pod_uids());
+            }
             return false;
         }
         // `skiff killall` has unmounted the volumes, and then removed the socket.

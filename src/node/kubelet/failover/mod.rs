@@ -8,8 +8,10 @@ pub(crate) mod gate;
 pub mod guard;
 mod guard_link;
 mod holder;
+pub(crate) mod killed;
 mod remains;
 mod resets;
+mod softdog;
 mod watchdog;
 
 pub(crate) use holder::set_stopping;

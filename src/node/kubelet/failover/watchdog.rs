@@ -9,6 +9,7 @@ use std::process::Command;
 
 use nix::libc;
 
+use super::softdog;
 use skiff_cri::paths::find_program;
 use skiff_failover::lease::WATCHDOG_TIMEOUT;
 
@@ -38,7 +39,8 @@ impl Watchdog {
 
         Self::first_free().or_else(|_| {
             // The second search tells whether that has worked.
-            let _ = find_program("modprobe").map(|modprobe| Command::new(modprobe).arg("softdog").output());
+            let load = |modprobe| Command::new(modprobe).args(["softdog", "soft_noboot=0"]).output();
+            let _ = find_program("modprobe").map(load);
             Self::first_free()
         })
     }
@@ -79,8 +81,14 @@ impl Watchdog {
         // Opening starts a device, so this has to be known before.
         let real = device.canonicalize()?;
         let name = real.file_name().filter(|name| *name != "watchdog").unwrap_or("watchdog0".as_ref());
-        if !fs::read_to_string(Path::new(CLASS).join(name).join("nowayout")).is_ok_and(|text| text.trim() == "0") {
+        let has = |attribute: &str, value: &str| {
+            fs::read_to_string(Path::new(CLASS).join(name).join(attribute)).is_ok_and(|text| text.trim() == value)
+        };
+        if !has("nowayout", "0") {
             return Err(io::Error::other("the kernel does not show it as a watchdog with nowayout=0"));
+        }
+        if has("identity", softdog::IDENTITY) && softdog::never_resets() {
+            return Err(io::Error::other("softdog has the option soft_noboot; remove that, and run `rmmod softdog`"));
         }
 
         let watchdog = open()?;

@@ -21,5 +21,7 @@ is "the pod without a quorum" yes "$(works '! processes other')"
 sleep 10; is "it stays down" '' "$(processes other)"
 cable 1 up; cable 2 up
 is "the pod with a quorum" yes "$(works processes other)"
+reason() { field pod/other-0 '.status.containerStatuses[0].lastState.terminated.reason'; }
+within 30 '[ "$(reason)" = Fenced ]'; is "the reason of its last end" Fenced "$(reason)"
 is "resets" '' "$(resets)"
 tally

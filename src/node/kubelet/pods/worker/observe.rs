@@ -11,6 +11,7 @@ use super::handle::{PodUpdate, Signals};
 use super::publish::Publisher;
 use super::state::{Action, BUSY_PERIOD, Begun, Now, Observation, PodState};
 use crate::context::ContextRef;
+use crate::failover::killed;
 use crate::logs::files::PodRecord;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
@@ -229,6 +230,7 @@ impl Observer {
 
             seen.order_ips(&pod, &self.ctx.config.node_ips());
             interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
+            killed::explain(&self.ctx.paths, uid, &mut seen);
             for sandbox in &mut seen.sandboxes {
                 sandbox.is_ready &= self.signals.lost_sandbox.lock().as_ref() != Some(&sandbox.id);
             }
