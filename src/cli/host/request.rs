@@ -19,6 +19,9 @@ use skiff_config::host::flag_value;
 const URL: &str = "SKIFF_URL";
 /// Matches no flag in [`flag_value`].
 const NO_SHORT_FLAG: char = '-';
+/// Everybody can read a unit and the arguments of a process, so these flags become variables.
+const SECRET_FLAGS: [(&str, &str); 2] =
+    [("--alert-url", "SKIFF_ALERT_URL"), ("--alert-heartbeat-url", "SKIFF_ALERT_HEARTBEAT_URL")];
 
 pub struct Request {
     pub service: Service,
@@ -126,7 +129,7 @@ pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<S
     let asks_for_help = arguments.iter().any(|argument| argument == "--help" || argument == "-h");
     ensure!(!asks_for_help, "`skiff server --help` and `skiff agent --help` list the flags of the service");
 
-    let variables = options.service_variables();
+    let mut variables = options.service_variables();
     let role = match arguments.first().map(|first| (first, Role::parse(first))) {
         Some((_, Some(role))) => {
             arguments.remove(0);
@@ -136,6 +139,11 @@ pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<S
         _ if variables.get(URL).is_some_and(|url| !url.is_empty()) => Role::Agent,
         _ => Role::Server,
     };
+    if role == Role::Server {
+        for (flag, variable) in SECRET_FLAGS {
+            variables.extend(take_flag(&mut arguments, flag).map(|value| (variable.to_owned(), value)));
+        }
+    }
 
     Ok(Service {
         name: options.name()?.unwrap_or(role.default_name()).to_owned(),
@@ -146,6 +154,20 @@ pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<S
         variables,
         layout: Layout::chosen(options, &Layout::default()),
     })
+}
+
+/// Removes `flag` from `arguments`, and returns its last value. A flag without a value stays, for the check to refuse it.
+fn take_flag(arguments: &mut Vec<String>, flag: &str) -> Option<String> {
+    let mut value = None;
+    let mut given = std::mem::take(arguments).into_iter().peekable();
+    while let Some(argument) = given.next() {
+        let joined = argument.strip_prefix(flag).and_then(|rest| rest.strip_prefix('=')).map(str::to_owned);
+        match joined.or_else(|| given.next_if(|next| argument == flag && !next.starts_with('-'))) {
+            Some(found) => value = Some(found),
+            None => arguments.push(argument),
+        }
+    }
+    value
 }
 
 /// The variables of this run are added to those of the installed service.
