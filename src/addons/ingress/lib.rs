@@ -40,7 +40,7 @@ pub use translate::host_claims::{HostClaim, SecretUse, host_claims, unanswered_r
 pub use translate::route_kinds;
 
 /// Name of the packaged IngressClass and GatewayClass.
-const CLASS: &str = "skiff";
+pub const CLASS: &str = "skiff";
 /// The controller name in classes that skiff serves.
 pub const CONTROLLER: &str = "skiff.io/ingress";
 /// The ConfigMap with the pending HTTP-01 challenges, as `TOKEN: HOST KEY_AUTHORIZATION`. Every node answers them.

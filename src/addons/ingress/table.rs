@@ -258,7 +258,7 @@ impl Table {
         session: Option<&Session>,
         certificate: Certificate,
     ) -> Result<&'t Route, StatusCode> {
-        let options = route.rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref());
+        let options = self.tls_options_of(&route.rule);
         if options.zip(session).is_some_and(|(options, session)| !options.admits(session.validation)) {
             return Err(StatusCode::MISDIRECTED_REQUEST);
         }
@@ -270,6 +270,10 @@ impl Table {
         }
     }
 
+    fn tls_options_of<'t>(&'t self, rule: &'t Rule) -> Option<&'t Arc<TlsOptions>> {
+        rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref())
+    }
+
     /// How to handle a TLS connection for a server name, and the options for its handshake; `None` to close it.
     pub fn tls(&self, local: SocketAddr, sni: &str) -> Option<(Tls, Option<Arc<TlsOptions>>)> {
         let port = self.port(local)?;
@@ -278,7 +282,7 @@ impl Table {
             if !ends_tls {
                 return Some((Tls::Stream(None, rule.clone()), None));
             }
-            let options = rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref());
+            let options = self.tls_options_of(rule);
             let certificate = self.certificate_for(sni, options)?;
             return Some((Tls::Stream(Some(certificate), rule.clone()), options.cloned()));
         }
@@ -373,7 +377,7 @@ impl Table {
             return Ok(&[]);
         };
 
-        if rule.policy.tls_options.as_ref().or(self.default_tls_options.as_ref()).is_some_and(|it| !it.admits(None)) {
+        if self.tls_options_of(rule).is_some_and(|it| !it.admits(None)) {
             return Err(StatusCode::FORBIDDEN);
         }
         Ok(self.entry_points.get(&port).map_or(&[], |it| &it.filters))

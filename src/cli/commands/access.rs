@@ -39,7 +39,9 @@ async fn connect(kubeconfig: &Path) -> Result<Client> {
 
 async fn grant(flags: &GrantFlags) -> Result<()> {
     let AccessName { name, namespace, api } = &flags.access;
-    let (name, namespace, role) = (name.0.as_str(), namespace.0.as_str(), flags.role.as_str());
+    let name = name.0.as_str();
+    let namespace = namespace.0.as_str();
+    let role = flags.role.as_str();
     ensure!(flags.ttl.0 >= TTL_MIN, "--ttl must be at least 10m");
     let cluster = cluster(&api.kubeconfig, flags.api_url.as_deref()).await?;
 
@@ -143,7 +145,8 @@ async fn list(kubeconfig: &Path) -> Result<()> {
 }
 
 async fn revoke(AccessName { name, namespace, api }: &AccessName) -> Result<()> {
-    let (name, namespace) = (name.0.as_str(), namespace.0.as_str());
+    let name = name.0.as_str();
+    let namespace = namespace.0.as_str();
     let client = connect(&api.kubeconfig).await?;
 
     // The binding goes first: the holder could create the account again.

@@ -1,6 +1,7 @@
 //! Replaces the Traefik of k3s with the built-in ingress if that serves all its routes, and otherwise keeps it.
 
-use skiff_ingress::traefik::takeover;
+use skiff_ingress::CLASS as OWN_CLASS;
+use skiff_ingress::traefik::{is_traefik_image, takeover};
 use skiff_object::kind::INGRESS_CLASS;
 use skiff_object::{ObjectRef, TreePath};
 
@@ -16,7 +17,6 @@ const ANNOTATION_PREFIX: &str = "traefik.ingress.kubernetes.io/";
 const NAMED_MAX: usize = 10;
 
 const CLASS: &str = "ingressclasses.networking.k8s.io//traefik";
-const OWN_CLASS: &str = "skiff";
 /// Tunnels and scripts reach Traefik by this name, which the built-in ingress does not have.
 const SERVICE_NAME: &str = "traefik.kube-system";
 
@@ -75,7 +75,7 @@ pub fn keep_if_needed(plan: &mut Plan) {
         return;
     }
 
-    if unsupported::images(&plan.objects).iter().any(|image| is_traefik(image)) {
+    if unsupported::images(&plan.objects).iter().any(|image| is_traefik_image(image)) {
         // Wherever it runs, it has the ports and the Ingresses.
         plan.flags.add("disable", "traefik");
         let named = keys[..keys.len().min(NAMED_MAX)].join(", ");
@@ -104,11 +104,6 @@ fn needs_traefik(object: &ObjectRef) -> bool {
         _ if key.namespace() == "kube-system" && key.name() == "traefik-dashboard" => false,
         resource => GROUPS.iter().any(|group| resource.ends_with(group)),
     }
-}
-
-fn is_traefik(image: &str) -> bool {
-    let name = image.rsplit('/').next().unwrap_or(image);
-    name.split([':', '@']).next().is_some_and(|name| name.ends_with("traefik"))
 }
 
 #[cfg(test)]

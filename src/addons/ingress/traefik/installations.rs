@@ -30,6 +30,11 @@ pub fn may_reveal_traefik(object: &ObjectRef) -> bool {
     object.key().name().contains(CLASS) || str::from_utf8(&object.bytes()).is_ok_and(|json| json.contains(CLASS))
 }
 
+pub fn is_traefik_image(image: &str) -> bool {
+    let name = image.rsplit('/').next().unwrap_or_default();
+    name.split([':', '@']).next().is_some_and(|name| name.ends_with(CLASS))
+}
+
 pub fn find(snap: &Snapshot) -> Installations {
     let mut found = Installations::default();
     if let Some(class) = snap.list::<IngressClass>("").iter().find(|class| class.spec.controller == CONTROLLER) {
@@ -59,10 +64,7 @@ pub fn find(snap: &Snapshot) -> Installations {
 /// Returns the service account of a workload that runs Traefik.
 fn account_of_traefik(workload: &Tree) -> Option<&str> {
     let pod = workload.at("spec.template.spec")?;
-    let is_traefik = |container: &Tree| {
-        let image = container.text("image").rsplit('/').next().unwrap_or_default();
-        image.split([':', '@']).next().is_some_and(|name| name.ends_with(CLASS))
-    };
+    let is_traefik = |container: &Tree| is_traefik_image(container.text("image"));
     let has_label = workload["metadata"]["labels"]["app.kubernetes.io/name"] == CLASS;
     let account = Some(pod.text("serviceAccountName")).filter(|name| !name.is_empty()).unwrap_or("default");
     (has_label || pod.items("containers").iter().any(is_traefik)).then_some(account)

@@ -12,10 +12,9 @@ pub mod takeover;
 mod values;
 
 use skiff_client::Snapshot;
-use skiff_object::kind::CUSTOM_RESOURCE_DEFINITION;
-use skiff_object::{Kind, Revision};
+use skiff_object::Kind;
 
-pub use installations::{CONTROLLER, INSTALLATION_KINDS, may_reveal_traefik};
+pub use installations::{CONTROLLER, INSTALLATION_KINDS, is_traefik_image, may_reveal_traefik};
 pub use state::held_routes;
 
 /// The class of k3s.
@@ -82,8 +81,5 @@ pub fn is_resource(kind: &Kind) -> bool {
 
 /// Returns whether every resource that `snap` has a definition of has been listed.
 pub fn has_listed(snap: &Snapshot) -> bool {
-    KINDS.iter().map(|kind| kind.resource()).all(|resource| {
-        snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", resource.as_str())).is_none()
-            || snap.has_reached(&resource, Revision(1))
-    })
+    crate::translate::has_listed(snap, &KINDS)
 }

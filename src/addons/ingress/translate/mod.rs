@@ -149,7 +149,12 @@ pub fn route_kinds() -> Vec<&'static Kind> {
 
 /// Whether every defined Gateway API resource has been listed.
 pub fn has_gateway_api(snap: &Snapshot) -> bool {
-    KINDS.iter().map(|kind| kind.resource()).all(|resource| {
+    has_listed(snap, &KINDS)
+}
+
+/// Returns whether each of these custom resources has been listed, or has no definition in `snap`.
+pub(crate) fn has_listed(snap: &Snapshot, kinds: &[&Kind]) -> bool {
+    kinds.iter().map(|kind| kind.resource()).all(|resource| {
         snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", resource.as_str())).is_none()
             || snap.has_reached(&resource, Revision(1))
     })

@@ -47,7 +47,8 @@ pub async fn fetch(pending: Vec<Pending>, status: StatusCode, record: &RequestRe
     });
     *request.headers_mut() = headers;
 
-    let (pool, policy) = (&record.connection.server.pool, Policy::default());
+    let pool = &record.connection.server.pool;
+    let policy = Policy::default();
     let sent = forward::send(pool, &pages.upstream, &policy, Timeouts::start(&policy), &mut request).await;
     let mut response = sent.inspect_err(|error| record.failed(&pages.upstream, error)).ok()?;
     headers::remove_hop_by_hop(response.headers_mut());

@@ -48,7 +48,8 @@ pub async fn redirect(
             (scheme != old_scheme || port != old_port).then(|| format!("{scheme}://{host}{port}{target}"))
         }
         RedirectTarget::Url(replacement) => {
-            let (replacement, url) = (replacement.clone(), format!("{own_scheme}://{authority}{target}"));
+            let replacement = replacement.clone();
+            let url = format!("{own_scheme}://{authority}{target}");
             within_budget(record, move |budget| replacement.apply(&url, budget).filter(|new| *new != url)).await?
         }
     };
@@ -68,7 +69,8 @@ pub async fn redirect(
 }
 
 pub async fn change_path(change: &PathChange, head: &mut Parts, record: &RequestRecord) -> Result<(), StatusCode> {
-    let (change, uri) = (change.clone(), head.uri.clone());
+    let change = change.clone();
+    let uri = head.uri.clone();
     let Some(Changed { path, header }) =
         within_budget(record, move |budget| changed(&change, uri.path(), budget)).await?
     else {

@@ -19,7 +19,6 @@ use crate::translate::limits::Limit;
 use crate::translate::{Problem, Translator, traefik};
 use crate::trust::TlsOptions;
 
-const SPEC_FIELDS: [&str; 4] = ["entryPoints", "ingressClassName", "routes", "tls"];
 const ROUTE_FIELDS: [&str; 7] = ["kind", "match", "middlewares", "observability", "priority", "services", "syntax"];
 
 impl Translator<'_> {
@@ -29,7 +28,7 @@ impl Translator<'_> {
         let spec = Field::spec(&tree);
         let routes = spec.at("routes").items().map_err(|problem| self.warn(source, problem)).unwrap_or_default();
 
-        let of_object = spec.allow(&SPEC_FIELDS).and_then(|()| self.router_tls(source, &spec, claims));
+        let of_object = self.router_spec(source, &spec, claims);
         let of_object = of_object.and_then(|options| self.check_unplaced_guards(source, &routes).map(|()| options));
         for route in &routes {
             let rule = of_object.clone().and_then(|options| self.router_rule(source, route, options)).unwrap_or_else(

@@ -190,7 +190,8 @@ impl Translator<'_> {
     }
 
     fn replacement(&mut self, source: &Source, field: &Field<'_>) -> Read<Replacement> {
-        let (regex, template) = (field.at("regex"), field.at("replacement"));
+        let regex = field.at("regex");
+        let template = field.at("replacement");
         let expression = self.pattern(source, &regex)?;
         Replacement::new(expression, regex.text()?, template.text()?.trim())
             .map_err(|expected| template.invalid(expected))

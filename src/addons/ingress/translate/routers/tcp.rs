@@ -19,7 +19,6 @@ use crate::translate::limits::Limit;
 use crate::translate::{Problem, Translator};
 use crate::trust::TlsOptions;
 
-const SPEC_FIELDS: [&str; 4] = ["entryPoints", "ingressClassName", "routes", "tls"];
 const ROUTE_FIELDS: [&str; 5] = ["match", "middlewares", "priority", "services", "syntax"];
 const SERVICE_FIELDS: [&str; 7] = ["name", "namespace", "nativeLB", "nodePortLB", "port", "terminationDelay", "weight"];
 
@@ -30,7 +29,7 @@ impl Translator<'_> {
         let spec = Field::spec(&tree);
         let routes = spec.at("routes").items().map_err(|problem| self.warn(source, problem)).unwrap_or_default();
 
-        let of_object = spec.allow(&SPEC_FIELDS).and_then(|()| self.router_tls(source, &spec, claims));
+        let of_object = self.router_spec(source, &spec, claims);
         for route in &routes {
             let rule = of_object.clone().and_then(|options| self.tcp_rule(source, route, options));
             if let Err(Problem(reason, why)) = self.add_stream(served, &spec, route, rule) {

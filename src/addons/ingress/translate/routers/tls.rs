@@ -31,14 +31,20 @@ const OPTION_FIELDS: [&str; 9] = [
     "preferServerCipherSuites",
 ];
 
+/// IngressRoutes and IngressRouteTCPs have the same fields around their routes.
+const SPEC_FIELDS: [&str; 4] = ["entryPoints", "ingressClassName", "routes", "tls"];
+
 impl Translator<'_> {
-    /// Returns the options that the object names. Fails if its routes have to be closed. A missing certificate only causes a warning.
-    pub(super) fn router_tls(
+    /// Reads what all routes of an object share, and returns its TLS options.
+    ///
+    /// Fails if its routes have to be closed. A missing certificate only causes a warning.
+    pub(super) fn router_spec(
         &mut self,
         source: &Source,
         spec: &Field<'_>,
         claims: &mut Claims,
     ) -> Read<Option<Arc<TlsOptions>>> {
+        spec.allow(&SPEC_FIELDS)?;
         let hosts: BTreeSet<String> = spec.at("routes").items()?.iter().flat_map(hosts_of).collect();
         self.usage.reserve(source, Limit::Routes, hosts.len())?;
         let tls = spec.at("tls");
