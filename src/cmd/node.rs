@@ -113,16 +113,13 @@ impl Setup {
         let client = Client::new(self.backend.clone(), user, "kubelet");
         let recorder = EventRecorder::start(scope, client.clone(), self.clock.clone(), "skiff", &self.node.name);
         let (served_ports, ingress_ports) = watch::channel(None);
-        if self.components.has(&TRAEFIK) {
-            self.ingress(client.clone(), recorder.clone()).start_with_ports(
-                scope,
-                &self.children,
-                Some(problems.clone()),
-                served_ports,
-            );
+        let failed_ports = if self.components.has(&TRAEFIK) {
+            let ingress = self.ingress(client.clone(), recorder.clone());
+            Some(ingress.start_with_ports(scope, &self.children, Some(problems.clone()), served_ports))
         } else {
             self.children.end(&skiff_ingress::process::KIND);
-        }
+            None
+        };
         if !self.components.has(&COREDNS) {
             self.children.end(&dns::server::KIND);
         }
@@ -130,7 +127,7 @@ impl Setup {
             self.upgrader(client.clone()).start(scope);
         }
         self.failover(client.clone(), problems.clone()).start(scope);
-        self.health(client.clone(), problems.clone()).start(scope);
+        self.health(client.clone(), problems.clone(), failed_ports).start(scope);
         let proxy_events = Some(recorder.reporting_as("kube-proxy"));
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
@@ -221,8 +218,19 @@ impl Setup {
         }
     }
 
-    fn health(&self, client: Client, problems: Problems) -> skiff_status::NodeHealth {
-        skiff_status::NodeHealth { process: self.process.clone(), cache: self.cache.clone(), client, problems }
+    fn health(
+        &self,
+        client: Client,
+        problems: Problems,
+        failed_ports: Option<watch::Receiver<skiff_ingress::node::FailedPorts>>,
+    ) -> skiff_status::NodeHealth {
+        skiff_status::NodeHealth {
+            process: self.process.clone(),
+            cache: self.cache.clone(),
+            client,
+            problems,
+            failed_ports,
+        }
     }
 
     fn upgrader(&self, client: Client) -> skiff_upgrade::NodeUpgrader {

@@ -81,7 +81,7 @@ struct Entry {
 /// Since when this process has seen each problem, or has missed it, on the monotonic clock.
 #[derive(Default)]
 pub struct Timers {
-    present: BTreeMap<String, Duration>,
+    present: BTreeMap<String, (Duration, Alert)>,
     absent: BTreeMap<String, Duration>,
 }
 
@@ -95,7 +95,8 @@ pub struct Now {
 impl Ledger {
     pub fn observe(&mut self, timers: &mut Timers, observation: Observation, site: &str, now: Now) {
         let alerts: BTreeMap<String, &Alert> = observation.alerts.iter().rev().map(|it| (it.key(), it)).collect();
-        timers.present.retain(|key, _| alerts.contains_key(key));
+        // In a large cluster, most looks leave out the workloads.
+        timers.present.retain(|key, (_, alert)| alerts.contains_key(key) || observation.is_unknown(alert));
         timers.absent.retain(|key, _| !alerts.contains_key(key) && self.entries.contains_key(key));
 
         self.entries.retain(|key, entry| {
@@ -112,7 +113,8 @@ impl Ledger {
         });
 
         for (key, alert) in alerts {
-            let present_for = now.elapsed - *timers.present.entry(key.clone()).or_insert(now.elapsed);
+            let (since, _) = timers.present.entry(key.clone()).or_insert_with(|| (now.elapsed, alert.bounded()));
+            let present_for = now.elapsed - *since;
             if present_for >= LASTS_AFTER && self.entries.get(&key).is_none_or(|entry| entry.notice.ended.is_some()) {
                 self.open(key, Notice { site: site.into(), alert: alert.bounded(), started: now.wall, ended: None });
             }
@@ -224,6 +226,7 @@ mod tests {
         assert_eq!(messages("xxxxxx..xx........"), "BE");
         assert_eq!(messages("xxxx|xxxxx|....|....."), "BE");
         assert_eq!(messages("xxxx????????"), "B");
+        assert_eq!([messages("x????x"), messages("x????.x")], ["B", ""]);
     }
 
     #[test]

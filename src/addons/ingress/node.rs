@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::feed;
 use super::owner::ProxyOwner;
-pub use super::owner::{CANNOT_LISTEN, PORT_UNAVAILABLE, UNUSABLE_PORT, cannot_listen_on};
+pub use super::owner::{CANNOT_LISTEN, FailedPorts, PORT_UNAVAILABLE, UNUSABLE_PORT, cannot_listen_on};
 use super::process::{KIND, Settings};
 use super::server::Reporter;
 use super::traefik::state::State;
@@ -21,6 +21,7 @@ use super::translate::{
 };
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::ClockRef;
+use skiff_base::health::Fault;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Change, Client, EventRecorder, ObjectWatches, Snapshot, Subscription, WatchSelector};
@@ -38,6 +39,12 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Versions in which releases of Gateway API serve a resource, the newest first.
 const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
+
+static TOO_MANY_CERTIFICATES: Fault = Fault::warning(
+    "TooManyCertificates",
+    "the ingress serves some hosts without their certificates",
+    "Let several hosts share a certificate, or send their traffic to a server.",
+);
 
 /// The `service-proxy-name` of the Services whose addresses the proxy serves.
 pub const PROXY_NAME: &str = super::COMPONENT;
@@ -72,9 +79,16 @@ impl Setup {
         self.start_with_ports(scope, children, problems, Ports::new(None));
     }
 
-    /// Like `start_reporting`, and keeps `ports` up to date.
-    pub fn start_with_ports(self, scope: &Scope, children: &Arc<Children>, problems: Option<Problems>, ports: Ports) {
+    /// Like `start_reporting`, and keeps `ports` up to date. Returns the ports that cannot be opened.
+    pub fn start_with_ports(
+        self,
+        scope: &Scope,
+        children: &Arc<Children>,
+        problems: Option<Problems>,
+        ports: Ports,
+    ) -> watch::Receiver<FailedPorts> {
         let (desired, receiver) = watch::channel(None);
+        let (failed_ports, failures) = watch::channel(FailedPorts::new());
         let recorder = self.recorder.reporting_as(super::COMPONENT);
         let sink = recorder.clone();
         let owner = Arc::new(ProxyOwner {
@@ -84,7 +98,7 @@ impl Setup {
             recorder,
             desired: receiver.clone(),
             problems,
-            failed_ports: Default::default(),
+            failed_ports,
         });
 
         let settings = serde_json::to_value(self.settings()).expect("plain values");
@@ -94,6 +108,7 @@ impl Setup {
             (self, scope.clone(), owner, desired, ports),
             |(setup, scope, owner, desired, ports)| Box::pin(setup.run(scope, owner, desired, ports)),
         );
+        failures
     }
 
     fn settings(&self) -> Settings {
@@ -189,10 +204,12 @@ impl Setup {
         let (port_users, entries, references);
         (port_users, entries, references, *memo) = translating.await;
 
-        if !self.has_full_cache
-            && let Err(message) = secrets.watch(&references.secrets)
-        {
-            owner.reporter.warn_node("TooManyCertificates", message);
+        if !self.has_full_cache {
+            let refusal = secrets.watch(&references.secrets).err();
+            TOO_MANY_CERTIFICATES.set("", refusal.as_deref());
+            if let Some(message) = refusal {
+                owner.reporter.warn_node(TOO_MANY_CERTIFICATES.reason, message);
+            }
         }
 
         let at = |port: &u16| Endpoint { protocol: Protocol::Tcp, address: (Ipv6Addr::UNSPECIFIED, *port).into() };

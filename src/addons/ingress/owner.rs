@@ -5,14 +5,14 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::process::Warning;
 use super::rule::Source;
-use super::server::{Reporter, add_error_metrics, node_reference};
+use super::server::{EVENT_INTERVAL, Reporter, add_error_metrics, node_reference};
 use super::status::shorten;
 use super::translate::route_kinds;
+use skiff_base::health::Fault;
 use skiff_base::problems::Problems;
 use skiff_client::{EventRecorder, EventType, ObjectEvent};
 use skiff_object::view::Reference;
@@ -31,6 +31,25 @@ const PORTS_NAMED_MAX: usize = 4;
 const WARNING_BYTES_MAX: usize = 64 << 10;
 const REASON_BYTES_MAX: usize = 128;
 
+/// The process repeats a warning once in each interval while its cause lasts.
+const WARNING_LIFETIME: Duration = Duration::from_secs(EVENT_INTERVAL.as_secs() + 60);
+
+pub static ACCEPT_FAILED: Fault = Fault::warning(
+    "AcceptFailed",
+    "the ingress has failed to accept connections",
+    "Raise the limit of open files, or free some memory. The node's Events have the error.",
+);
+/// One greedy client is no fault of the site, so only a repetition counts.
+pub static MEMORY_LIMIT: Fault = Fault::warning(
+    "IngressMemoryLimit",
+    "the ingress keeps closing connections to stay within its memory",
+    "Raise `--child-memory-limit`. The node's Events name the clients.",
+)
+.after_secs(EVENT_INTERVAL.as_secs() / 2);
+
+/// When each port could last not be opened.
+pub type FailedPorts = BTreeMap<u16, Instant>;
+
 pub struct ProxyOwner {
     pub node: String,
     pub reporter: Reporter,
@@ -39,8 +58,7 @@ pub struct ProxyOwner {
     pub recorder: EventRecorder,
     pub desired: watch::Receiver<Option<Desired>>,
     pub problems: Option<Problems>,
-    /// When each port could last not be opened.
-    pub failed_ports: Mutex<BTreeMap<u16, Instant>>,
+    pub failed_ports: watch::Sender<FailedPorts>,
 }
 
 /// How the node's problem begins for this port.
@@ -70,16 +88,19 @@ impl Owner for ProxyOwner {
             self.reporter.warn(source, PORT_UNAVAILABLE, format!("cannot listen on port {port}: {error}; {ADVICE}"));
         }
 
+        self.failed_ports.send_modify(|failed| {
+            failed.insert(port, Instant::now());
+            failed.retain(|_, at| at.elapsed() < FAILURE_LIFETIME);
+        });
+
         let Some(problems) = &self.problems else { return };
-        let mut failed = self.failed_ports.lock();
-        failed.insert(port, Instant::now());
-        failed.retain(|_, at| at.elapsed() < FAILURE_LIFETIME);
+        let failed = self.failed_ports.borrow().clone();
         let ports: Vec<String> = failed.keys().copied().take(PORTS_NAMED_MAX).map(cannot_listen_on).collect();
         problems.set(UNUSABLE_PORT, Some(format!("{} `ss -lntp` shows what has it: {ADVICE}", ports.join(" "))));
     }
 
     fn listens_everywhere(&self) {
-        self.failed_ports.lock().clear();
+        self.failed_ports.send_replace(FailedPorts::new());
         if let Some(problems) = &self.problems {
             problems.set(UNUSABLE_PORT, None);
         }
@@ -91,6 +112,12 @@ impl Owner for ProxyOwner {
             && warning.reason.len() <= REASON_BYTES_MAX
             && let Some(regarding) = self.regarding(&warning)
         {
+            let mut faults = [&ACCEPT_FAILED, &MEMORY_LIMIT].into_iter();
+            // The text of the process is not trusted, so it stays out of alerts.
+            if let Some(fault) = faults.find(|fault| warning.kind == "Node" && fault.reason == warning.reason) {
+                fault.raise_for("", "", WARNING_LIFETIME);
+            }
+
             let kind = if warning.is_normal { EventType::Normal } else { EventType::Warning };
             self.recorder.record(ObjectEvent::new(regarding, kind, &warning.reason, shorten(&warning.message)));
         }

@@ -8,6 +8,7 @@ use super::report::{Problem, Severity};
 use skiff_alerts::{Alert, Observation, Unknown};
 use skiff_diagnosis::Diagnosis;
 use skiff_failover::suspicion;
+use skiff_network::overlay::PEERS_UNREACHABLE;
 
 pub const NOT_DELIVERED: &str = "AlertsNotDelivered";
 pub const NOT_EXAMINED: &str = "NotExamined";
@@ -18,8 +19,16 @@ const MACHINE_DOWN: [&str; 3] = [suspicion::CONDITION, "NodeNotReady", "ServerDo
 /// These follow from a machine that is down.
 const CONSEQUENCES: [&str; 2] = ["NoFaultTolerance", NOT_FAILED_OVER];
 /// Beside the problems of claims, these come from the examinations that can run out of time.
-const OF_OBJECTS: [&str; 6] =
-    ["ClocksDiffer", "NodesFull", "NoPodNetwork", "PodsEvicted", "ResticMissing", "ServiceMisallocated"];
+const OF_OBJECTS: [&str; 8] = [
+    "AlertsDiffer",
+    "ClocksDiffer",
+    "MoreProblems",
+    "NodesFull",
+    "NoPodNetwork",
+    "PodsEvicted",
+    "ResticMissing",
+    "ServiceMisallocated",
+];
 /// Only `skiff status` mentions these.
 const UNSENT: [&str; 3] = [CROWDED, NOT_DELIVERED, NOT_EXAMINED];
 
@@ -54,6 +63,9 @@ pub fn of_cluster(problems: &[Problem], workloads: &Diagnosis) -> Observation {
 
     let silent = problems.iter().filter(|problem| MACHINE_DOWN.contains(&problem.reason.as_str()));
     unknown.extend(silent.map(|problem| Unknown::Subject(problem.subject.clone())));
+    if problems.iter().any(|problem| problem.reason == suspicion::CONDITION) {
+        unknown.push(Unknown::Reason(PEERS_UNREACHABLE));
+    }
     if workloads.incomplete || workloads.more > 0 {
         unknown.push(Unknown::Reason(OF_WORKLOAD));
     }

@@ -19,15 +19,18 @@ const CLOCK_SKEW_MAX_SECS: i64 = 120;
 
 /// The answer to [`HEALTH`].
 #[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Described {
     pub time: Timestamp,
     pub problems: Vec<Problem>,
+    pub sends_alerts: bool,
 }
 
 pub struct Answer {
     name: String,
     ahead_secs: i64,
     problems: Vec<Problem>,
+    sends_alerts: bool,
 }
 
 /// Asks all `members` at once. A member of an earlier release gives no answer.
@@ -38,8 +41,9 @@ pub async fn ask(server: &ClusterServer, members: &[Member]) -> Vec<Answer> {
 
 async fn ask_one(server: &ClusterServer, member: &Member) -> Option<Answer> {
     let body = server.peer_client.post_to(&member.address, HEALTH, Bytes::new(), ANSWER_TIMEOUT).await.ok()?;
-    let Described { time, problems } = serde_json::from_slice(&body).ok()?;
-    Some(Answer { name: member.name.clone(), ahead_secs: time.as_secs() - server.api.now().as_secs(), problems })
+    let Described { time, problems, sends_alerts } = serde_json::from_slice(&body).ok()?;
+    let ahead_secs = time.as_secs() - server.api.now().as_secs();
+    Some(Answer { name: member.name.clone(), ahead_secs, problems, sends_alerts })
 }
 
 /// Leaves out what is `known`, such as the expiry of a CA that all members share.
@@ -55,6 +59,18 @@ pub fn problems(answers: Vec<Answer>, known: &[Problem]) -> Vec<Problem> {
         found.extend(problems.into_iter().filter(is_new).map(|problem| problem.on("server", &name)));
     }
     found
+}
+
+/// Names the members without a receiver, if others have one. `own_sends` is about the server `own`.
+pub fn of_receivers(answers: &[Answer], own: &str, own_sends: bool) -> Option<Problem> {
+    let all = answers.iter().map(|it| (it.name.as_str(), it.sends_alerts)).chain([(own, own_sends)]);
+    let mut mute = Vec::from_iter(all.filter(|(_, sends)| !sends).map(|(name, _)| name));
+    mute.sort_unstable();
+
+    let message = format!("--alert-url is not set on {}, so some alerts would not be sent", mute.join(", "));
+    (1..=answers.len())
+        .contains(&mute.len())
+        .then(|| Problem::warning("AlertsDiffer", message, "Set it on all servers and witnesses."))
 }
 
 /// Describes each member whose clock differs from that of the server `own`.
@@ -109,11 +125,25 @@ mod tests {
     }
 
     #[test]
+    fn a_member_without_a_receiver_is_named_only_if_another_has_one() {
+        let message = |own_sends, sends_alerts| {
+            let other = Answer { name: "b".into(), ahead_secs: 0, problems: Vec::new(), sends_alerts };
+            of_receivers(&[other], "a", own_sends).map(|problem| problem.message)
+        };
+        assert_eq!([message(true, true), message(false, false)], [None, None]);
+        assert!(message(true, false).unwrap().contains("not set on b,"));
+        assert!(message(false, true).unwrap().contains("not set on a,"));
+    }
+
+    #[test]
     fn a_problem_that_all_members_share_is_listed_once() {
         let shared = || Problem::warning("CertificateExpiring", "the CA expires", "");
         let theirs =
             vec![shared(), Problem::error(NO_LEADER, "none", ""), Problem::error("DiskFull", "it is full", "")];
-        let found = problems(vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs }], &[shared()]);
+        let found = problems(
+            vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs, sends_alerts: false }],
+            &[shared()],
+        );
         let found = Vec::from_iter(found.iter().map(|it| (it.subject.as_str(), it.message.as_str())));
         assert_eq!(found, [("server/w", "on server w, it is full")]);
     }

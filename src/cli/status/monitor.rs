@@ -3,6 +3,7 @@
 //! Each server and witness sends the problems of its own machine, and the leader those of the cluster.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::members::Described;
 use super::process::Process;
 use super::report::{Datastore, Problem, Severity};
 use super::{ALERT_TEST_PATH, alerts, machine, problems};
-use skiff_alerts::{Dispatcher, Endpoint, Settings, Storage};
+use skiff_alerts::{Dispatcher, Endpoint, Receiver, Settings, Storage};
 use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
@@ -36,18 +37,30 @@ const PAUSE_FACTOR: u32 = 10;
 const PAUSE_FACTOR_WITHOUT_ALERTS: u32 = 300;
 /// More than this is a stall, and says nothing about the size of the cluster.
 const EXAMINATION_MAX: Duration = Duration::from_secs(3);
+/// Examining a pod or a node takes about a hundredth of this pause. Machines that are down are noticed meanwhile.
+const PAUSE_PER_OBJECT: Duration = Duration::from_millis(5);
+const OBJECTS_PAUSE_MAX: Duration = Duration::from_secs(300);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub trait Examiner: Send + Sync + 'static {
     fn machine(&self) -> BoxFuture<'_, Vec<Problem>>;
 
     /// Returns `None` if the cluster cannot be examined.
-    fn cluster(&self) -> BoxFuture<'_, Option<ClusterProblems>>;
+    fn cluster(&self, depth: Depth) -> BoxFuture<'_, Option<ClusterProblems>>;
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Depth {
+    /// Only servers and nodes are examined.
+    Machines,
+    Objects,
 }
 
 pub struct ClusterProblems {
     pub problems: Vec<Problem>,
     pub workloads: Diagnosis,
+    /// This many pods and nodes were examined in depth.
+    pub object_count: u32,
 }
 
 pub struct Monitor {
@@ -59,6 +72,8 @@ pub struct Monitor {
     page: watch::Sender<String>,
     delivery_failure: watch::Sender<Option<String>>,
     heartbeat_failure: watch::Sender<Option<String>>,
+    /// The test message waits like the others, so that the problem ends when the receiver works again.
+    test_failure: watch::Sender<Option<String>>,
 }
 
 struct Witness(Arc<Monitor>, PeerClient);
@@ -97,6 +112,7 @@ impl Monitor {
             page: Default::default(),
             delivery_failure: Default::default(),
             heartbeat_failure: Default::default(),
+            test_failure: Default::default(),
         }))
     }
 
@@ -133,7 +149,8 @@ impl Monitor {
     /// The receivers that fail.
     pub fn problems(&self) -> Vec<Problem> {
         let of_leader = || self.store.state().get(&skiff_alerts::shared_key()).and_then(skiff_alerts::failure_in);
-        let of_delivery = self.delivery_failure.borrow().clone().or_else(of_leader);
+        let of_test = || self.test_failure.borrow().clone();
+        let of_delivery = self.delivery_failure.borrow().clone().or_else(of_leader).or_else(of_test);
         let of_delivery = of_delivery.filter(|_| self.settings.receiver.is_some()).map(|why| {
             let remedy = "Check the uplink and `--alert-url`. The messages wait meanwhile.";
             Problem::error(alerts::NOT_DELIVERED, format!("alerts cannot be delivered to {why}"), remedy)
@@ -146,7 +163,7 @@ impl Monitor {
     }
 
     pub async fn test(&self) -> Result<String, Status> {
-        let Settings { site, receiver, heartbeat } = &self.settings;
+        let Settings { receiver, heartbeat, .. } = &self.settings;
         let name = &self.process.name;
         if receiver.is_none() && heartbeat.is_none() {
             return Err(Status::bad_request(format!("server {name} sends no alerts: set --alert-url on all servers")));
@@ -156,7 +173,7 @@ impl Monitor {
             |error| Status::new(Reason::ServiceUnavailable, format!("server {name} cannot deliver to {error}"));
         let mut said = String::new();
         if let Some(receiver) = receiver {
-            receiver.test(site, self.now()).await.map_err(failed)?;
+            self.send_test(receiver).await.map_err(failed)?;
             said += &format!("server {name} has delivered a test message\n");
         }
         if let Some(heartbeat) = heartbeat {
@@ -166,10 +183,21 @@ impl Monitor {
         Ok(said)
     }
 
+    pub fn sends_alerts(&self) -> bool {
+        self.settings.receiver.is_some()
+    }
+
+    async fn send_test(&self, receiver: &Receiver) -> io::Result<()> {
+        let sent = receiver.test(&self.settings.site, self.now()).await;
+        self.test_failure.send_replace(sent.as_ref().err().map(io::Error::to_string));
+        sent
+    }
+
     async fn run(&self, examiner: &dyn Examiner, client: Option<&Client>) {
         let mut own = self.open(Storage::File(self.process.data_dir.join(LEDGER_FILE))).await;
         let mut shared = None;
         let mut shared_term = None;
+        let mut objects_due = Instant::now();
         loop {
             if own.is_none() {
                 self.is_scraped.notified().await;
@@ -186,10 +214,15 @@ impl Monitor {
 
             let began = Instant::now();
             let of_machine = examiner.machine().await;
-            let of_cluster = if term.is_some() { examiner.cluster().await } else { None };
+            let depth = if began >= objects_due { Depth::Objects } else { Depth::Machines };
+            let of_cluster = if term.is_some() { examiner.cluster(depth).await } else { None };
             let factor = if own.is_some() { PAUSE_FACTOR } else { PAUSE_FACTOR_WITHOUT_ALERTS };
             let pause = LOOK_INTERVAL.max(began.elapsed().min(EXAMINATION_MAX) * factor);
-            self.page.send_replace(page(&of_machine, of_cluster.as_ref()));
+            if depth == Depth::Objects || of_cluster.is_none() {
+                let object_count = of_cluster.as_ref().map_or(0, |found| found.object_count);
+                objects_due = began + OBJECTS_PAUSE_MAX.min(PAUSE_PER_OBJECT * object_count);
+                self.page.send_replace(page(&of_machine, of_cluster.as_ref()));
+            }
 
             if let Some((shared, found)) = shared.as_mut().zip(of_cluster).filter(|_| self.leading_term() == term) {
                 shared.dispatch(alerts::of_cluster(&found.problems, &found.workloads), self.now()).await;
@@ -200,6 +233,12 @@ impl Monitor {
             self.delivery_failure
                 .send_replace(own.iter().chain(&shared).find_map(Dispatcher::failure).map(str::to_owned));
             sleep(pause).await;
+
+            let is_test_due = self.test_failure.borrow().is_some();
+            if let Some(receiver) = self.settings.receiver.as_ref().filter(|_| is_test_due) {
+                // The status has the error.
+                let _ = self.send_test(receiver).await;
+            }
         }
     }
 
@@ -229,8 +268,9 @@ impl MemberHealth for OwnHealth {
     fn describe(&self) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async {
             let problems = self.examiner.machine().await;
+            let described = Described { time: self.monitor.now(), problems, sends_alerts: self.monitor.sends_alerts() };
             // Strings and a time always serialize.
-            serde_json::to_vec(&Described { time: self.monitor.now(), problems }).unwrap_or_default()
+            serde_json::to_vec(&described).unwrap_or_default()
         })
     }
 
@@ -257,7 +297,7 @@ impl Examiner for Witness {
         })
     }
 
-    fn cluster(&self) -> BoxFuture<'_, Option<ClusterProblems>> {
+    fn cluster(&self, _: Depth) -> BoxFuture<'_, Option<ClusterProblems>> {
         Box::pin(async { None })
     }
 }

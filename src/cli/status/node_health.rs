@@ -5,12 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use super::process::Process;
 use super::report::{MachineRole, NODE_HEALTH, Published};
 use super::{machine, problems};
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client};
+use skiff_ingress::node::FailedPorts;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::{Status, Tree};
@@ -23,6 +26,8 @@ pub struct NodeHealth {
     pub cache: Arc<Cache>,
     pub client: Client,
     pub problems: Problems,
+    /// This is `None` without the built-in ingress. A change comes with one of `problems`.
+    pub failed_ports: Option<watch::Receiver<FailedPorts>>,
 }
 
 impl NodeHealth {
@@ -56,7 +61,8 @@ impl NodeHealth {
             problems.extend(of_files.into_iter().chain(of_process).map(|problem| problem.on("node", name)));
         }
 
-        let published = Some(Published { version: self.process.version.clone(), problems });
+        let closed_ports = self.failed_ports.iter().flat_map(|ports| ports.borrow().clone().into_keys()).collect();
+        let published = Some(Published { version: self.process.version.clone(), problems, closed_ports });
         let text = published.filter(|it| !it.problems.is_empty()).and_then(|it| serde_json::to_string(&it).ok());
         if node.meta().annotation(NODE_HEALTH) == text.as_deref() {
             return Ok(());

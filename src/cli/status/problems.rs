@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use super::process::Process;
 use super::report::{
-    Certificate, Datastore, DiskUsage, MachineRole, NODE_HEALTH, NodeRow, Nodes, Problem, Published, Server,
-    ServerRole, ServerState, Severity,
+    Certificate, Datastore, DiskUsage, MachineRole, NodeRow, Nodes, Problem, Published, Server, ServerRole,
+    ServerState, Severity,
 };
 use skiff_base::health;
 use skiff_base::service::status as tasks;
@@ -21,6 +21,7 @@ use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::logs::forward::NOT_FORWARDED;
 use skiff_kubelet::node::host;
 use skiff_network::nft::{SOURCE_FILTER_FAILS, UNFIT_HOST_NFT};
+use skiff_network::overlay::PEERS_UNREACHABLE;
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
 use skiff_store::{Health, Store};
@@ -186,6 +187,10 @@ pub fn of_nodes(objects: &[ObjectRef], own: &Process) -> (Nodes, Vec<Problem>) {
     for (name, node) in &nodes {
         problems.extend(of_node(name, node, (own.name == *name).then_some(own)));
     }
+    // Nodes probe a dead peer until it is not Ready, and would blame a firewall.
+    if problems.iter().any(|problem| problem.reason == suspicion::CONDITION) {
+        problems.retain(|problem| problem.cause != PEERS_UNREACHABLE);
+    }
     if problems.len() > NODES_MAX {
         problems.sort_by_key(|problem| problem.severity);
         let rest = problems.split_off(NODES_MAX);
@@ -245,9 +250,7 @@ fn of_node(name: &str, node: &ObjectView<Node>, own: Option<&Process>) -> Vec<Pr
 
 /// A node of an earlier release publishes nothing, so only its condition tells.
 fn published_by(node: &ObjectView<Node>) -> Vec<Problem> {
-    let published = node.meta().annotation(NODE_HEALTH).and_then(|text| serde_json::from_str::<Published>(text).ok());
-    let current = published.filter(|it| it.version == node.status.node_info.kubelet_version);
-    let problems = current.into_iter().flat_map(|it| it.problems).take(PUBLISHED_MAX);
+    let problems = Published::by(node).into_iter().flat_map(|it| it.problems).take(PUBLISHED_MAX);
     problems
         .filter(|problem| problem.reason.len().max(problem.cause.len()) <= REASON_BYTES_MAX)
         .map(|problem| Problem { message: shortened(&problem.message), remedy: shortened(&problem.remedy), ..problem })

@@ -3,9 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 pub use skiff_alerts::Severity;
+use skiff_client::ObjectView;
 use skiff_cluster::certificate::list::Validity;
 use skiff_diagnosis::Diagnosis;
 use skiff_object::Timestamp;
+use skiff_object::view::Node;
 
 pub const NODE_HEALTH: &str = "node.skiff.io/health";
 
@@ -156,10 +158,22 @@ pub struct Problem {
 
 /// The content of a Node's annotation [`NODE_HEALTH`].
 #[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Published {
     /// After a rollback, the annotation is left over from another version.
     pub version: String,
     pub problems: Vec<Problem>,
+    /// The ingress needs these ports, and cannot open them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closed_ports: Vec<u16>,
+}
+
+impl Published {
+    /// Returns `None` for a node without problems, and for one of an earlier release.
+    pub fn by(node: &ObjectView<Node>) -> Option<Self> {
+        let published: Self = serde_json::from_str(node.meta().annotation(NODE_HEALTH)?).ok()?;
+        (published.version == node.status.node_info.kubelet_version).then_some(published)
+    }
 }
 
 impl Report {

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::bucket::Bucket;
-use super::monitor::{ClusterProblems, Examiner, Monitor};
+use super::monitor::{ClusterProblems, Depth, Examiner, Monitor};
 use super::process::Process;
 use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
 use super::volumes::{self, Backups, Objects};
@@ -91,14 +91,25 @@ impl Examiner for StatusServer {
         })
     }
 
-    fn cluster(&self) -> BoxFuture<'_, Option<ClusterProblems>> {
-        Box::pin(async {
+    fn cluster(&self, depth: Depth) -> BoxFuture<'_, Option<ClusterProblems>> {
+        Box::pin(async move {
             let api = &self.cluster().api;
-            let view = workloads::View::of(api, self.joining.client.user(), workloads::Query::default()).await.ok()?;
+            let deadline = Instant::now() + OBJECTS_TIMEOUT;
             let mut report = Report::of(machine::identity(&self.process, true), api.now());
+            self.add_machines(&mut report).await.ok()?;
+            if depth == Depth::Machines {
+                report.add([not_examined("objects")]);
+                let workloads = Diagnosis { incomplete: true, ..Diagnosis::default() };
+                return Some(ClusterProblems { problems: report.problems, workloads, object_count: 0 });
+            }
+
+            let view = workloads::View::of(api, self.joining.client.user(), workloads::Query::default()).await.ok()?;
             // The other members send the alerts about their own problems.
-            self.add_cluster(&mut report, view.without_nodes(), Instant::now() + OBJECTS_TIMEOUT).await.ok()?;
-            Some(ClusterProblems { problems: report.problems, workloads: report.workloads? })
+            self.add_objects(&mut report, view.without_nodes(), deadline).await.ok()?;
+            let state = api.store.state();
+            let counts = [&POD, &NODE].map(|kind| state.range(&KeyRange::resource(&kind.resource())).count());
+            let object_count = u32::try_from(counts.iter().sum::<usize>()).unwrap_or(u32::MAX);
+            Some(ClusterProblems { problems: report.problems, workloads: report.workloads?, object_count })
         })
     }
 }
@@ -169,7 +180,11 @@ impl StatusServer {
 
         // The monitor leaves the bucket out, since each request to it may cost money.
         let of_bucket = async { self.bucket.as_ref()?.problem().await };
-        let (added, of_bucket) = tokio::join!(self.add_cluster(&mut report, view, deadline), of_bucket);
+        let adding = async {
+            self.add_machines(&mut report).await?;
+            self.add_objects(&mut report, view, deadline).await
+        };
+        let (added, of_bucket) = tokio::join!(adding, of_bucket);
         report.add(of_bucket);
         let of_members = members::problems(added?, &report.problems);
         report.add(of_members);
@@ -209,13 +224,8 @@ impl StatusServer {
         report
     }
 
-    /// Adds what every server would report alike. Returns what the other members say of themselves.
-    async fn add_cluster(
-        &self,
-        report: &mut Report,
-        view: workloads::View,
-        deadline: Instant,
-    ) -> Result<Vec<members::Answer>, Status> {
+    /// Adds what every server would report alike of servers and nodes.
+    async fn add_machines(&self, report: &mut Report) -> Result<(), Status> {
         let ClusterServer { api, peer_client, .. } = self.cluster();
         if self.issues_certificates {
             report.add(super::acme::problems(api));
@@ -237,7 +247,16 @@ impl StatusServer {
         report.add(found);
         report.add(self.failover_obstacle().filter(|_| self.has_failover).as_deref().map(failover::refused));
         report.add(failover::of_nodes(&self.nodes()));
+        Ok(())
+    }
 
+    /// Adds the rest, which grows with the cluster. Returns what the other members say of themselves.
+    async fn add_objects(
+        &self,
+        report: &mut Report,
+        view: workloads::View,
+        deadline: Instant,
+    ) -> Result<Vec<members::Answer>, Status> {
         // The objects of a tenant must not cost the administrator the rest of the report.
         let others = self.others_among(&report.servers);
         let (answers, of_leases, of_services, of_pods, of_volumes, of_workloads) = tokio::join!(
@@ -246,10 +265,11 @@ impl StatusServer {
             timeout_at(deadline, self.problem_of_services()),
             timeout_at(deadline, self.problems_of_pods()),
             timeout_at(deadline, self.problems_of_volumes()),
-            timeout_at(deadline, view.diagnose(api, self.ingress.clone(), None)),
+            timeout_at(deadline, view.diagnose(&self.cluster().api, self.ingress.clone(), None)),
         );
         // A member that is late is left out, as is one that does not answer.
         let answers = answers.unwrap_or_default();
+        report.add(members::of_receivers(&answers, &self.process.name, self.monitor.sends_alerts()));
         let mut skews = members::skews(&answers, &self.process.name);
         match of_leases {
             Ok(of_nodes) => skews.extend(of_nodes),

@@ -75,6 +75,18 @@ fn conditions_of_nodes_are_problems() {
 }
 
 #[test]
+fn no_firewall_is_blamed_while_a_machine_is_silent() {
+    let ready = json!({"type": "Ready", "status": "True"});
+    let blocked = json!({"type": "HostProblem", "status": "True", "reason": "PodNetworkIncomplete"});
+    let silent = json!({"type": "MachineSilent", "status": "True"});
+    let nodes = [node("a", json!([blocked, ready.clone()])), node("b", json!([silent, ready]))];
+
+    let check = |nodes: &[ObjectRef]| reasons(problems::of_nodes(nodes, &process("server")).1);
+    assert_eq!(check(&nodes[..1]), "Error HostProblem node/a");
+    assert_eq!(check(&nodes), "Error MachineSilent node/b");
+}
+
+#[test]
 fn a_large_cluster_gives_a_small_report() {
     let all: Vec<_> = (0..300).map(|number| node(&format!("n{number}"), json!([]))).collect();
     let (nodes, found) = problems::of_nodes(&all, &process("server"));

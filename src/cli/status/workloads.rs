@@ -6,19 +6,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::observe;
+use super::report::Published;
 use skiff_apiserver::authz::{AuthorizationAttributes, Decision, ResourceRef};
 use skiff_apiserver::pipeline::Api;
 use skiff_apiserver::refusals;
 use skiff_apiserver::request::RequestLine;
 use skiff_base::service::Scope;
 use skiff_base::turns::Turn;
-use skiff_client::Snapshot;
+use skiff_client::{ObjectView, Snapshot};
 use skiff_diagnosis::{Diagnosis, Objects, Verdict};
 use skiff_ingress::node::{PORT_UNAVAILABLE, cannot_listen_on};
 use skiff_ingress::verdict;
-use skiff_kubelet::node::host;
 use skiff_object::kind::{CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, EVENT, INGRESS, NAMESPACE, NODE, POD, SERVICE};
-use skiff_object::{GroupResource, Key, Kind, ObjectRef, Status, Timestamp, TreePath, User};
+use skiff_object::{GroupResource, Key, Kind, ObjectRef, Status, Timestamp, User};
 use skiff_store::{KeyRange, State};
 
 /// How long the nodes have for their answers, if the whole cluster is examined. One that is down must not delay it much.
@@ -97,15 +97,14 @@ fn has_verdict(object: &ObjectRef) -> bool {
 
 /// A message, if no node can open this port of the ingress.
 fn closed_everywhere(state: &State, port: u16) -> Option<String> {
-    let words = cannot_listen_on(port);
     let is_closed = |node: &ObjectRef| {
-        let tree = node.tree();
-        let mut conditions = tree.items("status.conditions").iter();
-        conditions.any(|it| it.text("type") == host::CONDITION && it.text("message").contains(&words))
+        let published = ObjectView::new(node).and_then(|node| Published::by(&node));
+        published.is_some_and(|it| it.closed_ports.contains(&port))
     };
     let nodes = KeyRange::resource(&NODE.resource());
     let has_nodes = state.range(&nodes).next().is_some();
-    (has_nodes && state.range(&nodes).all(is_closed)).then(|| format!("{words} another program has it on every node"))
+    (has_nodes && state.range(&nodes).all(is_closed))
+        .then(|| format!("{} another program has it on every node", cannot_listen_on(port)))
 }
 
 impl Query {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 
+use super::super::owner::ACCEPT_FAILED;
 use super::super::settings::contains;
 use super::super::table::Table;
 use super::{Server, connection};
@@ -78,7 +79,8 @@ async fn accept(server: &Arc<Server>, scope: &Scope, listener: &TcpListener, por
         let (stream, peer) = match listener.accept().await {
             Ok((stream, address)) => (stream, address.ip().to_canonical()),
             Err(error) => {
-                server.reporter.warn_node("AcceptFailed", format!("cannot accept connections on port {port}: {error}"));
+                let message = format!("cannot accept connections on port {port}: {error}");
+                server.reporter.warn_node(ACCEPT_FAILED.reason, message);
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }

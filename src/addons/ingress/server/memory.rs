@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::super::owner::MEMORY_LIMIT;
 use super::Server;
 use skiff_sandbox::ResidentMemory;
 
@@ -38,7 +39,7 @@ pub async fn guard(server: &Server, memory: &ResidentMemory) {
             let message = format!(
                 "the ingress uses {used} of {limit} MiB and closes connections of {source}; see --child-memory-limit"
             );
-            server.reporter.warn_node("IngressMemoryLimit", message);
+            server.reporter.warn_node(MEMORY_LIMIT.reason, message);
         }
     }
 }

@@ -35,7 +35,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 pub use listeners::Listeners;
-pub(crate) use report::forget_deleted_routes;
+pub(crate) use report::{EVENT_INTERVAL, forget_deleted_routes};
 pub use report::{Reporter, add_error_metrics, node_reference, write_metrics};
 
 use super::table::Table;

@@ -21,7 +21,7 @@ use skiff_object::view::Reference;
 use skiff_transport::listener::InFlight;
 
 /// Time between events with the same object and reason, so that traffic cannot cause many writes.
-const EVENT_INTERVAL: Duration = Duration::from_secs(600);
+pub(crate) const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 /// Events of a node in one such interval.
 const EVENTS_MAX: usize = 256;
 const DURATION_BOUNDS_SECS: &[f64] = &[0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0];

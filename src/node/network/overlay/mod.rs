@@ -45,7 +45,7 @@ use skiff_object::kind::NODE;
 use skiff_object::view::Node;
 use skiff_object::{Key, Status};
 
-const PEERS_UNREACHABLE: &str = "PodNetworkIncomplete";
+pub const PEERS_UNREACHABLE: &str = "PodNetworkIncomplete";
 /// Debounce interval: many nodes may join at once.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// A sync reads the routes to all nodes, so larger clusters pause longer between syncs.

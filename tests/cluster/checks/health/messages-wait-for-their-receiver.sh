@@ -12,6 +12,11 @@ tenant a; is "a tenant's test" 403 "$(api /v1-skiff/alerts/test -X POST -H "$(be
 
 : >$D/received; touch $D/failing
 is "the test of a failing receiver" '.*198.18.0.254:8000: it answers 500.*' "$(try)"
+is "the status after it" '.*error AlertsNotDelivered.*500.*' "$(problems)"
+rm $D/failing
+is "the test message that has waited" yes "$(works 'alerts | grep Test && ! problems | grep Alerts')"
+
+: >$D/received; touch $D/failing
 pod crash 'echo hunter2 | tee /dev/termination-log; exit 1'
 within 150 'problems | grep "error AlertsNotDelivered.*500"' || wrong "the status says: $(problems)"
 within 90 'k -n kube-system get configmap skiff-alerts -o yaml | grep crash' || wrong "no message waits"
