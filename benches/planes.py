@@ -167,14 +167,15 @@ class Plane:
 class Skiff(Plane):
     watches = "agent"
 
-    def __init__(self, root: Path, binary: str, port: int = PORT, joins: "Skiff | None" = None) -> None:
+    def __init__(self, root: Path, binary: str, port: int = PORT, joins: "Skiff | None" = None, flags: str = "") -> None:
         super().__init__(root, port)
         self.binary, self.joins, self.token = binary, joins, self.folder / "data/server/token"
+        self.flags = flags
 
     def start(self) -> None:
         flags = f"--disable-agent --config /dev/null --data-dir {self.folder}/data --write-kubeconfig {self.kubeconfig}"
         flags += f" --node-name server-{self.port} --https-listen-port {self.port} --advertise-address {ADDRESS}"
-        flags += f" --cluster-cidr {CLUSTER_CIDR}"
+        flags += f" --cluster-cidr {CLUSTER_CIDR} {self.flags}"
         if self.joins:
             flags += f" --server https://{ADDRESS}:{self.joins.port} --token-file {self.joins.token}"
         self.processes = [Process([self.binary, "server", *flags.split()], self.folder / "server.log")]

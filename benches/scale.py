@@ -6,6 +6,7 @@ Prints each result at once, and a table at the end. A phase that fails is report
   rates     pod creates and scheduling, with kbench; upstream and the old binary at the largest size up to 1,000
   servers   writes of three servers against one
   leases    CPU with idle nodes that watch only their pods, as the old binary allows; at the largest size
+  failover  the same with three servers and --rate-pods pods, without and with fail-over and alerts
 
 The other phases share one cluster of hollow nodes for each size, largest first, which is filled with Deployments:
 
@@ -47,7 +48,7 @@ from isolated import restart_isolated
 from planes import ADDRESS, PORT, Agent, Failure, Hollow, Plane, Process, Skiff, Upstream, run, until
 
 CLUSTER_PHASES = ["services", "agent", "idle", "latency", "rolling", "policies", "overload", "failure", "restart"]
-PHASES = ["rates", "servers", "leases", *CLUSTER_PHASES]
+PHASES = ["rates", "servers", "leases", "failover", *CLUSTER_PHASES]
 PODS_PER_NODE = 30
 # As in upstream's scalability tests, a namespace has 3,000 pods.
 DEPLOYMENTS_PER_NAMESPACE = 100
@@ -146,6 +147,13 @@ def measure_rates(bench: Bench, name: str, nodes: int) -> None:
         bench.report(column, "pods scheduled per second", bench.kbench(plane, f"schedule --pods {pods}")["bound_per_s"])
 
 
+def add_two_servers(bench: Bench, stack: contextlib.ExitStack, first: Skiff) -> None:
+    for number in (1, 2):
+        stack.enter_context(bench.running(Skiff(bench.root, first.binary, PORT + 10 * number, first, first.flags)))
+    api = first.api()
+    until("three voters", lambda: 'skiff_store_members{role="voter"} 3' in api.text("GET", "/metrics"), bench.limit(30), 0.5)
+
+
 def measure_servers(bench: Bench) -> None:
     with contextlib.ExitStack() as stack:
         first = stack.enter_context(bench.running(Skiff(bench.root, bench.options.binary)))
@@ -155,10 +163,7 @@ def measure_servers(bench: Bench) -> None:
             return float(bench.kbench(first, f"--namespace {namespace} create-pods --count {bench.options.rate_pods}")["per_s"])
 
         alone = creates_per_sec("one")
-        for number in (1, 2):
-            stack.enter_context(bench.running(Skiff(bench.root, first.binary, PORT + 10 * number, joins=first)))
-        api = first.api()
-        until("three voters", lambda: 'skiff_store_members{role="voter"} 3' in api.text("GET", "/metrics"), bench.limit(30), 0.5)
+        add_two_servers(bench, stack, first)
         together = creates_per_sec("three")
         bench.report("skiff 0", "pod creates per second of one server; of three", f"{alone:,.0f}; {together:,.0f}")
         bench.report("skiff 0", "writes of three servers against one", together / alone)
@@ -192,6 +197,26 @@ def report_idle(bench: Bench, column: str, what: str, plane: Plane, hollow: Holl
 def measure_leases(bench: Bench, name: str, nodes: int) -> None:
     with bench.running(bench.plane(name)) as plane, hollow_nodes(bench, plane, nodes, "pods") as hollow:
         report_idle(bench, f"{name} {nodes}", "idle without pods", plane, hollow)
+
+
+def run_pods(bench: Bench, plane: Plane, hollow: Hollow, pods: int) -> None:
+    api = plane.api()
+    for first in range(0, pods, PODS_PER_NODE):
+        app = f"app-{first}"
+        spec = {"replicas": min(PODS_PER_NODE, pods - first), "selector": {"matchLabels": {"app": app}}, "template": pod_template(app)}
+        api.text("POST", "/apis/apps/v1/namespaces/default/deployments", {"metadata": {"name": app}, "spec": spec})
+    until("the pods", lambda: hollow.ask()["started"] >= pods, bench.limit())
+
+
+def measure_failover(bench: Bench, nodes: int) -> None:
+    # Nothing listens at the receiver, which changes nothing about the cost of looking for problems.
+    for setting, flags in (("off", ""), ("on", f"--failover --alert-url http://{ADDRESS}:9/")):
+        with contextlib.ExitStack() as stack:
+            first = stack.enter_context(bench.running(Skiff(bench.root, bench.options.binary, flags=flags)))
+            add_two_servers(bench, stack, first)
+            hollow = stack.enter_context(hollow_nodes(bench, first, nodes, "pods"))
+            run_pods(bench, first, hollow, bench.options.rate_pods)
+            report_idle(bench, f"skiff {nodes}", f"idle leader, fail-over and alerts {setting}", first, hollow)
 
 
 def pod_template(app: str) -> dict[str, Any]:
@@ -474,6 +499,8 @@ def measure(bench: Bench) -> None:
     if "leases" in options.phases:
         for name in ["skiff", "old"] if options.old else ["skiff"]:
             bench.attempt(f"{name} {sizes[0]}", "leases", partial(measure_leases, bench, name, sizes[0]))
+    if "failover" in options.phases:
+        bench.attempt(f"skiff {sizes[0]}", "failover", partial(measure_failover, bench, sizes[0]))
     if set(CLUSTER_PHASES) & set(options.phases):
         upstream = [("upstream", nodes) for nodes in sizes if options.upstream and nodes <= options.upstream_nodes_max]
         for name, nodes in [("skiff", nodes) for nodes in sizes] + upstream:

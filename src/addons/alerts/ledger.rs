@@ -14,6 +14,8 @@ use skiff_object::Timestamp;
 const LASTS_AFTER: Duration = Duration::from_secs(25);
 /// Each relapse makes this wait four times as long, so a problem that flaps stays open.
 const ENDED_AFTER: Duration = Duration::from_secs(30);
+/// A problem that cannot be examined keeps its age for this long, which is more than the longest pause between two looks.
+const UNSEEN_MAX: Duration = Duration::from_secs(400);
 const RELAPSES_MAX: u32 = 3;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 const ENTRIES_MAX: usize = 200;
@@ -81,8 +83,14 @@ struct Entry {
 /// Since when this process has seen each problem, or has missed it, on the monotonic clock.
 #[derive(Default)]
 pub struct Timers {
-    present: BTreeMap<String, (Duration, Alert)>,
+    present: BTreeMap<String, Sightings>,
     absent: BTreeMap<String, Duration>,
+}
+
+struct Sightings {
+    alert: Alert,
+    first: Duration,
+    last: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -96,7 +104,9 @@ impl Ledger {
     pub fn observe(&mut self, timers: &mut Timers, observation: Observation, site: &str, now: Now) {
         let alerts: BTreeMap<String, &Alert> = observation.alerts.iter().rev().map(|it| (it.key(), it)).collect();
         // In a large cluster, most looks leave out the workloads.
-        timers.present.retain(|key, (_, alert)| alerts.contains_key(key) || observation.is_unknown(alert));
+        timers.present.retain(|key, seen| {
+            alerts.contains_key(key) || (observation.is_unknown(&seen.alert) && now.elapsed - seen.last <= UNSEEN_MAX)
+        });
         timers.absent.retain(|key, _| !alerts.contains_key(key) && self.entries.contains_key(key));
 
         self.entries.retain(|key, entry| {
@@ -113,8 +123,9 @@ impl Ledger {
         });
 
         for (key, alert) in alerts {
-            let (since, _) = timers.present.entry(key.clone()).or_insert_with(|| (now.elapsed, alert.bounded()));
-            let present_for = now.elapsed - *since;
+            let first = timers.present.get(&key).map_or(now.elapsed, |seen| seen.first);
+            timers.present.insert(key.clone(), Sightings { alert: alert.bounded(), first, last: now.elapsed });
+            let present_for = now.elapsed - first;
             if present_for >= LASTS_AFTER && self.entries.get(&key).is_none_or(|entry| entry.notice.ended.is_some()) {
                 self.open(key, Notice { site: site.into(), alert: alert.bounded(), started: now.wall, ended: None });
             }
@@ -227,6 +238,7 @@ mod tests {
         assert_eq!(messages("xxxx|xxxxx|....|....."), "BE");
         assert_eq!(messages("xxxx????????"), "B");
         assert_eq!([messages("x????x"), messages("x????.x")], ["B", ""]);
+        assert_eq!(messages(&format!("x{}x", "?".repeat(50))), "");
     }
 
     #[test]

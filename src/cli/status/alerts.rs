@@ -66,6 +66,10 @@ pub fn of_cluster(problems: &[Problem], workloads: &Diagnosis) -> Observation {
     if problems.iter().any(|problem| problem.reason == suspicion::CONDITION) {
         unknown.push(Unknown::Reason(PEERS_UNREACHABLE));
     }
+    // A member that is down does not say whether it has a receiver.
+    if problems.iter().any(|problem| problem.reason == "ServerDown") {
+        unknown.push(Unknown::Reason("AlertsDiffer"));
+    }
     if workloads.incomplete || workloads.more > 0 {
         unknown.push(Unknown::Reason(OF_WORKLOAD));
     }

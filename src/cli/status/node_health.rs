@@ -2,6 +2,7 @@
 //!
 //! The condition `HostProblem` has room for only one reason, and servers see neither the disk nor the certificates of an agent.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +15,15 @@ use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client};
 use skiff_ingress::node::FailedPorts;
+use skiff_kubelet::missing_directories;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::{Status, Tree};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The status shows fewer problems of volumes than this.
+const DIRECTORIES_MAX: usize = 50;
 
 pub struct NodeHealth {
     pub process: Process,
@@ -37,10 +41,15 @@ impl NodeHealth {
 
     async fn run(&self) {
         let mut changes = self.problems.subscribe();
+        let mut directories = missing_directories::subscribe();
         loop {
             let published = self.publish().await;
             let pause = published.map_or(RETRY_PAUSE, |()| LOOK_INTERVAL);
-            let _ = tokio::time::timeout(pause, changes.changed()).await;
+            tokio::select! {
+                () = tokio::time::sleep(pause) => (),
+                _ = changes.changed() => (),
+                _ = directories.changed() => (),
+            }
         }
     }
 
@@ -62,8 +71,13 @@ impl NodeHealth {
         }
 
         let closed_ports = self.failed_ports.iter().flat_map(|ports| ports.borrow().clone().into_keys()).collect();
-        let published = Some(Published { version: self.process.version.clone(), problems, closed_ports });
-        let text = published.filter(|it| !it.problems.is_empty()).and_then(|it| serde_json::to_string(&it).ok());
+        let missing = BTreeSet::from_iter(missing_directories::subscribe().borrow().clone());
+        let is_healthy = problems.is_empty() && missing.is_empty();
+        let missing_directories = missing.into_iter().take(DIRECTORIES_MAX).collect();
+        let published =
+            Published { version: self.process.version.clone(), problems, closed_ports, missing_directories };
+
+        let text = serde_json::to_string(&published).ok().filter(|_| !is_healthy);
         if node.meta().annotation(NODE_HEALTH) == text.as_deref() {
             return Ok(());
         }

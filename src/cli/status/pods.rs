@@ -5,7 +5,7 @@ use skiff_diagnosis::Objects;
 use skiff_object::kind::POD;
 use skiff_object::{ObjectRef, Timestamp, TreePath};
 
-/// From the messages of the scheduler and the kubelet.
+/// Kubernetes has no field for these causes. Its own scheduler and kubelet have these words too.
 const FULL_NODE: [&str; 2] = ["Too many pods", "Insufficient memory"];
 const LOW_MEMORY: &str = "The node was low on resource: memory";
 
@@ -66,7 +66,7 @@ fn was_evicted(pod: &ObjectRef) -> bool {
 }
 
 /// Spares parsing nearly all pods.
-pub fn mentions(pod: &ObjectRef, text: &str) -> bool {
+fn mentions(pod: &ObjectRef, text: &str) -> bool {
     std::str::from_utf8(&pod.bytes()).is_ok_and(|json| json.contains(text))
 }
 

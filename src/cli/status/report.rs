@@ -1,5 +1,8 @@
 //! The report that `skiff status -o json` prints and the dashboard reads. `docs/tasks/status.md` describes its fields.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
 pub use skiff_alerts::Severity;
@@ -166,6 +169,9 @@ pub struct Published {
     /// The ingress needs these ports, and cannot open them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub closed_ports: Vec<u16>,
+    /// Pods wait for these directories of local volumes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_directories: BTreeSet<PathBuf>,
 }
 
 impl Published {

@@ -352,7 +352,6 @@ impl StatusServer {
             backups: self.all(&VOLUME_BACKUP),
             requests: [self.all(&VOLUME_MOVE), self.all(&VOLUME_RESTORE)].concat(),
             nodes: self.all(&NODE),
-            pods: self.all(&POD),
         };
 
         let backups = self.backups;

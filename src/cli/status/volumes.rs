@@ -1,18 +1,17 @@
 //! The problems of local volumes: their backups, their moves and restores, and lost directories. Pure.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
 
 use super::backups::{self, Completed};
-use super::pods::mentions;
-use super::report::Problem;
+use super::report::{Problem, Published};
 use skiff_client::ObjectView;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::matching::is_reachable;
 use skiff_client::volumes::{Claim, Volume};
 use skiff_object::view::Node;
-use skiff_object::{ObjectRef, Timestamp, TreePath};
+use skiff_object::{ObjectRef, Timestamp};
 use skiff_volume_api::backups::{RelocationPhase, VOLUME_MOVE, VolumeMove};
-use skiff_volumes::mirror::fence::GuardError;
 
 const PROBLEMS_MAX: usize = 20;
 /// Nodes and tenants write messages.
@@ -36,10 +35,9 @@ pub struct Objects {
     /// VolumeMoves and VolumeRestores.
     pub requests: Vec<ObjectRef>,
     pub nodes: Vec<ObjectRef>,
-    pub pods: Vec<ObjectRef>,
 }
 
-/// Reads every volume and pod, so it may take long.
+/// Reads every volume, so it may take long.
 pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Problem> {
     let volumes = objects.volumes.iter().filter_map(Volume::new);
     let volumes: Vec<Volume> =
@@ -50,7 +48,7 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
     let nodes: HashMap<&str, &ObjectRef> = objects.nodes.iter().map(|node| (node.key().name(), node)).collect();
     let in_service: Vec<ObjectView<Node>> =
         objects.nodes.iter().filter_map(ObjectView::<Node>::new).filter(|node| !node.is_out_of_service()).collect();
-    let awaited = awaited_directories(&objects.pods);
+    let published = Vec::from_iter(in_service.iter().filter_map(|node| Some((node, Published::by(node)?))));
     let claims: HashMap<&str, &ObjectRef> = objects.claims.iter().map(|claim| (claim.meta().uid(), claim)).collect();
     let completed = Completed::of(&objects.backups);
 
@@ -61,16 +59,17 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
         let mut own = Vec::new();
 
         let is_lost = |node: &String| nodes.get(node.as_str()).is_none_or(|it| it.view::<Node>().is_out_of_service());
-        // The kubelet's message. A restore changes the path, which ends the problem.
-        let path = path_of(volume).unwrap_or_default().into();
-        let missing = GuardError::Lost { volume: volume.name().to_owned(), path }.to_string();
+        // A restore changes the path, which ends the problem.
+        let path = PathBuf::from(path_of(volume).unwrap_or_default());
+        let is_missing =
+            published.iter().any(|(node, it)| it.missing_directories.contains(&path) && is_reachable(volume, node));
         // The affinity of a migrated volume may name a host name that is not the node's name.
         let has_node = || in_service.iter().any(|node| is_reachable(volume, node));
         if let Some(node) = named_node(volume).filter(|node| is_provisioned(volume) && is_lost(node) && !has_node()) {
             let message = format!("the volume of claim {name} is on node {node}, which is gone or out of service");
             let remedy = format!("Bring the node back, or run `skiff volume move --all-from {node} --from-backup`.");
             own.push(Problem::error("VolumeLost", message, remedy));
-        } else if is_provisioned(volume) && awaited.contains(&missing) {
+        } else if is_provisioned(volume) && is_missing {
             let remedy = "Mount its disk, or run `skiff volume restore --missing`. If the volume was moved, first look for its \
                           old directory with `skiff volume list`.";
             own.push(Problem::error("VolumeLost", format!("the directory of claim {name} is missing"), remedy));
@@ -133,17 +132,6 @@ fn of_requests(requests: &[ObjectRef], now: Timestamp) -> Vec<Problem> {
     found
 }
 
-/// The messages of containers that may wait for a missing directory. A tenant can write any Event, but no status.
-fn awaited_directories(pods: &[ObjectRef]) -> HashSet<String> {
-    let mut found = HashSet::new();
-    for pod in pods.iter().filter(|pod| mentions(pod, " of PV ")) {
-        let tree = pod.tree();
-        let statuses = tree.items("status.containerStatuses").iter();
-        found.extend(statuses.map(|status| status.text("state.waiting.message").to_owned()));
-    }
-    found
-}
-
 pub fn shortened(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
@@ -153,6 +141,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::report::NODE_HEALTH;
     use skiff_client::volumes::PROVISIONED_BY;
     use skiff_client::volumes::local::PROVISIONER;
     use skiff_object::{Key, Object, Revision};
@@ -231,15 +220,15 @@ mod tests {
         let renamed = object("nodes//b", json!({"metadata": {"labels": {"kubernetes.io/hostname": "a"}}}));
         assert_eq!(reasons(&Objects { nodes: vec![renamed], ..cluster(json!({})) }, Backups::Off), "");
 
-        let message = GuardError::Lost { volume: "v".into(), path: "/s/v".into() }.to_string();
-        let with_pod = |pod: Value| Objects { pods: vec![object("pods/shop/p", pod)], ..cluster(json!({})) };
-        let waiting =
-            |message: &str| json!({"status": {"containerStatuses": [{"state": {"waiting": {"message": message}}}]}});
-        assert_eq!(reasons(&with_pod(waiting(&message)), Backups::Off), "VolumeLost");
-
-        // A tenant chooses the names that other messages quote.
-        assert_eq!(reasons(&with_pod(waiting(&format!("invalid image {message}"))), Backups::Off), "");
-        assert_eq!(reasons(&with_pod(json!({"metadata": {"annotations": {"a": message}}})), Backups::Off), "");
+        let missing_on = |node: &str, path: &str| {
+            let published = json!({"version": "", "problems": [], "missingDirectories": [path]}).to_string();
+            let mut objects = cluster(json!({}));
+            let metadata = json!({"labels": {"kubernetes.io/hostname": node}, "annotations": {NODE_HEALTH: published}});
+            objects.nodes.push(object("nodes//other", json!({"metadata": metadata})));
+            reasons(&objects, Backups::Off)
+        };
+        assert_eq!(missing_on("a", "/s/v"), "VolumeLost");
+        assert_eq!([missing_on("a", "/s/before-a-restore"), missing_on("b", "/s/v")], ["", ""]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub mod failover;
 pub mod images;
 pub mod logs;
 pub mod metrics;
+pub mod missing_directories;
 pub mod node;
 mod permissions;
 pub mod plugins;

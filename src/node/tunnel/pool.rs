@@ -9,6 +9,7 @@ use futures_util::future::{BoxFuture, select_ok};
 use tokio::sync::watch;
 
 use super::choice::{in_order, to_hold};
+use skiff_client::outage::is_outage;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, Undelivered};
 use skiff_client::{Backend, WatchStream};
 use skiff_object::{Answer, Call, Reason, Status};
@@ -17,6 +18,9 @@ use skiff_object::{Answer, Call, Reason, Status};
 const TRIES_MAX: usize = 8;
 /// For a call that cannot wait, each server has this long before the next one is asked too.
 const HEAD_START: Duration = Duration::from_secs(1);
+/// The repetitions of such a call take nearly as long as its caller waits.
+const REPEATS_MAX: u32 = 10;
+const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Sends a call to one server.
 type ServerCall<T> = for<'a> fn(&'a RemoteBackend, &'a Call) -> BoxFuture<'a, Result<Result<T, Status>, Undelivered>>;
@@ -147,8 +151,8 @@ impl ServerPool {
         let attempts = (0..).zip(self.servers()).take(TRIES_MAX).map(|(position, server)| {
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * position).await;
-                match server.remote.ask(call).await {
-                    Ok(Err(status)) if may_differ_elsewhere(&status) => Err(status),
+                match server.ask_until_heard(call).await {
+                    Ok(Err(status)) if is_outage(&status) || is_passing(&status) => Err(status),
                     answer => answer.map_err(|failure| failure.status),
                 }
             })
@@ -171,9 +175,22 @@ impl ServerPool {
     }
 }
 
-/// Returns whether this refusal may be due to the one server that gave it.
-fn may_differ_elsewhere(status: &Status) -> bool {
-    skiff_client::outage::is_outage(status) || status.is(Reason::TooManyRequests) || status.is(Reason::InternalError)
+impl Server {
+    /// Repeats the call after a passing refusal, because the other servers may be silent.
+    async fn ask_until_heard(&self, call: &Call) -> Result<Result<Answer, Status>, Undelivered> {
+        for _ in 0..REPEATS_MAX {
+            match self.remote.ask(call).await {
+                Ok(Err(status)) if is_passing(&status) => tokio::time::sleep(REPEAT_PAUSE).await,
+                answer => return answer,
+            }
+        }
+        self.remote.ask(call).await
+    }
+}
+
+/// Returns whether this refusal may be due to the one server that gave it, or to that moment.
+fn is_passing(status: &Status) -> bool {
+    status.is(Reason::TooManyRequests) || status.is(Reason::InternalError)
 }
 
 impl Backend for ServerPool {

@@ -25,7 +25,8 @@ until_true() {
 # A row is "NODE.INSTANCE.NUMBER".
 acknowledged() { grep -aoP 'GET /\?\K\S+' "$D/judge.log"; }
 writes_on() { acknowledged | tail -n 1 | grep "^vm$1"; }
-lease_has() { k get node "vm$1" -o 'jsonpath={.spec.taints}{.metadata.annotations.failover\.skiff\.io/lease}' | grep -E "^\{$2.*Held"; }
+# lease_has MACHINE PATTERN [STATE]: the node also has no taint.
+lease_has() { k get node "vm$1" -o 'jsonpath={.spec.taints}{.metadata.annotations.failover\.skiff\.io/lease}' | grep -E "^\{$2.*${3:-Held}"; }
 node_says() { k get node "vm$1" -o 'jsonpath={.status.conditions[*].message}' | grep "$2"; }
 
 start_cluster() {
@@ -54,11 +55,14 @@ start_cluster() {
 
 # With this option, softdog only logs its expiry.
 refuse_harmless_softdog() {
+  # The first lease has loaded the module, and its guard has ended.
+  until_true on 2 'rmmod softdog'
   on 2 'modprobe softdog soft_noboot=1'
   k apply -f - <<<"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: first}, spec: {replicas: 2, podManagementPolicy: Parallel,
     selector: {matchLabels: {app: first}}, template: {metadata: {labels: {app: first}}, spec: {terminationGracePeriodSeconds: 0,
       containers: [{name: c, image: 'skiff.test/busybox:1', command: [sleep, 1d], ports: [{containerPort: 1, hostPort: 8001}]}]}}}}"
   until_true node_says 2 soft_noboot
+  until_true lease_has 2 '' Idle
   k delete statefulset first --cascade=foreground
   on 2 'rmmod softdog'
   until_true lease_has 2 '"pods":\{\}'

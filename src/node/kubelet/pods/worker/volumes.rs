@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::act::Executor;
 use super::state::SetUp;
+use crate::missing_directories::Awaited;
 use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
 use skiff_base::service::Scope;
@@ -27,6 +28,7 @@ pub(super) struct Volumes {
     /// Of the files after the last set-up that ran to its end.
     fingerprint: Option<u64>,
     checked_at: Duration,
+    missing: Vec<Awaited>,
 }
 
 impl Executor {
@@ -52,6 +54,12 @@ impl Executor {
         });
 
         let lost = errors.iter().find(|error| matches!(error.source, VolumeError::Guard(GuardError::Lost { .. })));
+        let missing = errors.iter().filter_map(|error| match &error.source {
+            VolumeError::Guard(GuardError::Lost { path, .. }) => Some(Awaited::new(path.clone())),
+            _ => None,
+        });
+        self.volumes.missing = missing.collect();
+
         let needs_refresh = self.volumes.mounted.values().any(|volume| volume.needs_refresh);
         let refresh_at = needs_refresh.then(|| self.ctx.now() + REFRESH_PERIOD);
         SetUp {
