@@ -50,11 +50,16 @@ impl Reloaded {
 /// Shows a failed reload in `skiff status`. `is_settled` says that only another change of the file causes another attempt.
 pub fn publish(path: &Path, outcome: &Result<(), String>, is_settled: bool) {
     let path = path.display().to_string();
+    // A file that is invalid stays so while it cannot be read.
+    let retried = format!("{path}, which is tried again");
     match outcome {
-        Ok(()) => NOT_RELOADED.clear(&path),
+        Ok(()) => {
+            NOT_RELOADED.clear(&path);
+            NOT_RELOADED.clear(&retried);
+        }
         Err(_) if is_settled => NOT_RELOADED.raise(&path, ""),
         // The retries also end when the previous file is put back, and nothing is loaded then.
-        Err(_) => NOT_RELOADED.raise_for(&path, "", 4 * CHECK_INTERVAL),
+        Err(_) => NOT_RELOADED.raise_for(&retried, "", 4 * CHECK_INTERVAL),
     }
 }
 

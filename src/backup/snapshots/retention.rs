@@ -99,7 +99,7 @@ impl Backup {
     pub(crate) async fn prune(&self, ledger: &mut Ledger, rule: Rule<'_>) {
         self.prune_folder(ledger, rule);
         let pruned = self.prune_destination(ledger, rule).await;
-        NOT_PRUNED.set("", pruned.is_err().then_some(""));
+        NOT_PRUNED.set(rule.prefix, pruned.is_err().then_some(""));
         match pruned {
             Ok(left) => {
                 let is_here = |file: &String| !matches!(self.config.folder.join(file).try_exists(), Ok(false));

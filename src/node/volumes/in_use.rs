@@ -20,7 +20,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(
 static NOT_REPORTED: Fault = Fault::warning(
     "VolumesNotReported",
     "the node cannot tell which volumes it uses, so none is detached",
-    "Check the disk of the data directory.",
+    "Correct what the error names, and check the disk of the data directory.",
 )
 .after_secs(60);
 

@@ -16,7 +16,6 @@ pub mod session;
 mod token_file;
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base64::Engine;
@@ -25,7 +24,6 @@ use rustls_pki_types::CertificateDer;
 
 use super::hooks::token::{TokenReviewResult, TokenWebhook};
 use skiff_base::clock::ClockRef;
-use skiff_base::health::Fault;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp, Tree, TreePath, User};
 use skiff_security::SecurityError;
 use skiff_security::same_secret;
@@ -46,15 +44,6 @@ use service_account::ServiceAccounts;
 pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 pub const ANONYMOUS: &str = "system:anonymous";
-
-/// The webhook is called only on demand, so its last failure counts for this long.
-const FAILURE_LIFETIME: Duration = Duration::from_secs(600);
-static WEBHOOK_FAILS: Fault = Fault::warning(
-    "AuthenticationWebhookFails",
-    "the authentication webhook fails, so its users cannot log in",
-    "Check the webhook and its kubeconfig. The server's log has the error.",
-)
-.after_secs(10);
 
 /// Looks up the objects that tokens are bound to.
 pub trait Objects: Send + Sync + 'static {
@@ -203,11 +192,7 @@ impl Authn {
         why: Refused,
     ) -> Result<TokenUser, Refused> {
         let own = self.audiences();
-        let answer = webhook.ask(token, if audiences.is_empty() { own } else { audiences }, own).await;
-        if answer.is_ok() {
-            WEBHOOK_FAILS.clear("");
-        }
-        match answer {
+        match webhook.ask(token, if audiences.is_empty() { own } else { audiences }, own).await {
             Ok(TokenReviewResult::User(user, audiences)) => Ok(TokenUser { user: authenticated(user), audiences }),
             Ok(TokenReviewResult::Unauthenticated(message)) if message.is_empty() => Err(why),
             Ok(TokenReviewResult::Unauthenticated(message)) => {
@@ -215,7 +200,6 @@ impl Authn {
             }
             Err(failed) => {
                 tracing::warn!(why = failed, "cannot call the authentication webhook");
-                WEBHOOK_FAILS.raise_for("", "", FAILURE_LIFETIME);
                 Err(Refused::because(format!("{why}; the webhook failed: {failed}")))
             }
         }

@@ -11,12 +11,22 @@ use super::super::metrics::Metrics;
 use super::Hook;
 use skiff_base::clock::ClockRef;
 use skiff_base::expiring::Expiring;
+use skiff_base::health::Fault;
 use skiff_object::User;
 use skiff_object::tree::{Tree, TreePath, json};
 
 const ANSWERS_MAX: usize = 4_096;
 /// The supported TokenReview versions.
 pub const VERSIONS: &[&str] = &["v1", "v1beta1"];
+
+/// The webhook is called only on demand, so its last failure counts for this long.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(600);
+static WEBHOOK_FAILS: Fault = Fault::warning(
+    "AuthenticationWebhookFails",
+    "the authentication webhook fails, so its users cannot log in",
+    "Check the webhook and its kubeconfig. The server's log has the error.",
+)
+.after_secs(10);
 
 /// The result of a TokenReview.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +85,11 @@ impl TokenWebhook {
             Ok(answer) => read(&answer, wanted, own),
             Err(failed) => Err(failed.why),
         };
+        match answer {
+            Ok(_) => WEBHOOK_FAILS.clear(""),
+            Err(_) => WEBHOOK_FAILS.raise_for("", "", FAILURE_LIFETIME),
+        }
+
         // A rejection with an error may be transient, so it is not cached.
         let settled = answer
             .as_ref()

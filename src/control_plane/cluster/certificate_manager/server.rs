@@ -23,7 +23,7 @@ const WARN_EVERY_LOOKS: u64 = 7 * 24;
 static KUBECONFIG_STALE: Fault = Fault::warning(
     "KubeconfigNotRenewed",
     "the administrator's kubeconfig cannot be renewed, and will expire",
-    "Make the file of `--write-kubeconfig` writable, and restart skiff.",
+    "Make the file of `--write-kubeconfig` writable, and run `skiff certificate rotate`.",
 );
 
 #[derive(Clone)]
@@ -61,9 +61,18 @@ impl ServerCertificates {
         self.peer_client.reconnect();
         rotated.map_err(|error| Status::internal(ErrorChain(&error)))?;
         if let Some(kubeconfig) = &self.kubeconfig {
-            kubeconfig.write(&self.pki).map_err(|error| Status::internal(format!("{error:#}")))?;
+            self.write(kubeconfig).map_err(Status::internal)?;
         }
         Ok(chosen)
+    }
+
+    fn write(&self, kubeconfig: &Kubeconfig) -> Result<(), String> {
+        let ends_secs = self.pki.admin.current().ends_secs();
+        let written = kubeconfig.write(&self.pki).map_err(|error| format!("{error:#}"));
+        // Only a certificate that has changed is written again later.
+        let is_stale = self.written.load(Ordering::Relaxed) != ends_secs;
+        KUBECONFIG_STALE.set("", written.as_ref().err().filter(|_| is_stale).map(String::as_str));
+        written.inspect(|()| self.written.store(ends_secs, Ordering::Relaxed))
     }
 
     /// Blocking: reads and writes files.
@@ -101,11 +110,8 @@ impl ServerCertificates {
         let ends_secs = self.pki.admin.current().ends_secs();
         let before = self.written.load(Ordering::Relaxed);
         let kubeconfig = self.kubeconfig.as_ref().filter(|_| before != ends_secs)?;
-        let written = kubeconfig.write(&self.pki);
-        KUBECONFIG_STALE.set("", written.as_ref().err().map(|error| format!("{error:#}")).as_deref());
-        match written {
+        match self.write(kubeconfig) {
             Ok(()) => {
-                self.written.store(ends_secs, Ordering::Relaxed);
                 tracing::info!("wrote the renewed certificate of the administrator to the kubeconfig");
                 None
             }
@@ -113,7 +119,7 @@ impl ServerCertificates {
                 let ends = Timestamp::from_secs(before);
                 let message = format!(
                     "cannot write the renewed certificate of the administrator to the kubeconfig, whose current one expires at \
-                    {ends}: {error:#}. Retrying",
+                    {ends}: {error}. Retrying",
                 );
                 Some(Problem { reason: "KubeconfigNotRenewed", message, ends_secs: Some(before) })
             }

@@ -43,6 +43,8 @@ pub struct Freezer(Arc<Mutex<State>>);
 struct State {
     /// With the file that freezes each.
     frozen: Vec<(String, PathBuf)>,
+    /// The freezer files that the end of a backup has failed to thaw.
+    unthawed: Vec<PathBuf>,
     thawed_at: HashMap<String, Instant>,
     stopping: Vec<String>,
 }
@@ -160,6 +162,16 @@ impl State {
         self.thawed_at.extend(uids.into_iter().map(|uid| (uid, now)));
         thaw(&files)
     }
+
+    fn thaw_again(&mut self) -> io::Result<()> {
+        let mut result = Ok(());
+        self.unthawed.retain(|file| {
+            let error = thaw(std::slice::from_ref(file)).err();
+            NOT_THAWED.set(&file.display().to_string(), error.as_ref().map(io::Error::to_string).as_deref());
+            error.map(|error| result = Err(error)).is_some()
+        });
+        result
+    }
 }
 
 impl Frozen {
@@ -180,13 +192,12 @@ impl Frozen {
 impl Drop for Frozen {
     fn drop(&mut self) {
         // The state has no files left if a pod was stopped, and that thaw may have failed.
-        let _ = self.freezer.0.lock().thaw();
-        match thaw(&self.files) {
+        let mut state = self.freezer.0.lock();
+        let _ = state.thaw();
+        state.unthawed.append(&mut self.files);
+        match state.thaw_again() {
             Ok(()) => drop(fs::remove_file(&self.record)),
-            Err(error) => {
-                tracing::error!(%error, files = ?self.files, "cannot thaw pods; restart skiff");
-                NOT_THAWED.raise("", &error.to_string());
-            }
+            Err(error) => tracing::error!(%error, files = ?state.unthawed, "cannot thaw pods; restart skiff"),
         }
     }
 }
@@ -196,6 +207,10 @@ impl Drop for Stopping {
         let mut state = self.freezer.0.lock();
         if let Some(at) = state.stopping.iter().position(|uid| *uid == self.uid) {
             state.stopping.swap_remove(at);
+        }
+        // This may have been the pod that could not be thawed. The fault tells the result.
+        if !state.unthawed.is_empty() && state.frozen.is_empty() {
+            let _ = state.thaw_again();
         }
     }
 }
@@ -270,6 +285,23 @@ mod tests {
 
         drop(stopping);
         freezer.begin(pods).unwrap();
+    }
+
+    #[test]
+    fn a_pod_that_cannot_be_thawed_is_a_fault_until_it_is_gone() {
+        let is_raised = || skiff_base::health::current().iter().any(|it| it.fault.reason == NOT_THAWED.reason);
+        let dir = tempfile::tempdir().unwrap();
+        let unwritable = dir.path().join(V1_FILE);
+        fs::create_dir(&unwritable).unwrap();
+        let freezer = Freezer::default();
+
+        let record = dir.path().join(RECORD);
+        drop(Frozen { freezer: freezer.clone(), files: vec![unwritable.clone()], record, _guardian: None });
+        assert!(is_raised());
+
+        fs::remove_dir(&unwritable).unwrap();
+        drop(freezer.stopping("db"));
+        assert!(!is_raised());
     }
 
     #[test]

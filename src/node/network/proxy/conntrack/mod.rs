@@ -153,7 +153,7 @@ impl Cleaner {
 
         let former = self.cleaned.take();
         let (deleted, served) = Scope::blocking(move || (delete(&served, former.as_ref(), family), served)).await;
-        STALE_FLOWS.set("", deleted.as_ref().err().map(ToString::to_string).as_deref());
+        STALE_FLOWS.set(&format!("{family:?}"), deleted.as_ref().err().map(ToString::to_string).as_deref());
         let has_failed_before = std::mem::replace(&mut self.has_failed, deleted.is_err());
         match deleted {
             Ok(count) => {
