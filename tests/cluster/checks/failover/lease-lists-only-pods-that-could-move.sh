@@ -18,6 +18,8 @@ workload StatefulSet alone 4; workload StatefulSet named 4 "nodeName: n4, $TOLER
 within 60 'lease 4 | grep db-0'
 is "the lease" 'Held default/db-0' "$(lease 4)"
 
+# Its volume never mounts, and each attempt is traffic.
+k delete statefulset zonal --cascade=foreground >/dev/null
 bytes() { on 4 awk '$1 == "eth0:" { print $2 + $10 }' /proc/net/dev; }
 sleep 10; before=$(bytes); sleep 30; rate=$((($(bytes) - before) * 2))
 echo "$rate bytes a minute"
