@@ -12,7 +12,7 @@ fi
 . "$(dirname "$0")/machine.bash"
 [ -x "${1:-}" ] || usage
 binary=$(realpath "$1") count=${2:-30} storage=${3:-iscsi}
-export SKIFF_VM_WATCHDOG=1 SKIFF_VM_CPUS=1
+export SKIFF_VM_WATCHDOG=1 SKIFF_VM_CPUS=1 SKIFF_VM_LEAN=1
 FAULTS=(cut_from_servers cut_cable cut_power hang_with_guard kill_skiff lose_answers hang_skiff lose_requests)
 SERVERS=10.77.0.251-10.77.0.253 API=https://10.77.0.251:6443 TOKEN=trial-token-trial-token IQN=iqn.2026-01.test.skiff:disks
 
@@ -31,9 +31,9 @@ node_says() { k get node "vm$1" -o 'jsonpath={.status.conditions[*].message}' | 
 
 start_cluster() {
   local number join=()
-  start 3 debian
+  SKIFF_VM_LEAN=storage start 3 debian
   on 3 "mkdir /srv/nfs; echo '/srv/nfs 10.77.0.0/24(rw,no_root_squash,no_subtree_check)' >/etc/exports; truncate -s 64M /srv/lun
-    printf '<target $IQN>\nbacking-store /srv/lun\n</target>\n' >/etc/tgt/conf.d/skiff.conf; systemctl restart tgt nfs-server"
+    printf '<target $IQN>\nbacking-store /srv/lun\n</target>\n' >/etc/tgt/conf.d/skiff.conf; exportfs -a; systemctl restart tgt"
 
   for number in 1 2 3; do
     outside ip address add 10.77.0.25$number/24 dev br0
@@ -47,7 +47,7 @@ start_cluster() {
     start $number debian
     provide $number "$binary"
     [ $number = 1 ] || on 2 'echo RuntimeWatchdogSec=120 >>/etc/systemd/system.conf; systemctl daemon-reexec'
-    on $number "echo InitiatorName=$IQN-$number >/etc/iscsi/initiatorname.iscsi; systemctl disable --now tgt nfs-server 2>/dev/null
+    on $number "echo InitiatorName=$IQN-$number >/etc/iscsi/initiatorname.iscsi
       ./skiff install agent --server $API --token $TOKEN >/dev/null; sync"
     until_true lease_has $number ''
   done
