@@ -148,6 +148,10 @@ impl LeaseKeeper {
         let until = uptime() + lease::DURATION;
         let node = in_time(self.read_node()).await?;
         let lease = Lease::of(&node);
+        // After a boot, no guard tells of a lease. One that was revoked is taken back without `Extend`.
+        if lease.as_ref().is_some_and(|lease| matches!(lease.state, State::Held | State::Revoked)) {
+            MAY_HOLD.send_replace(true);
+        }
         let holder = self.knowledge(lease.as_ref()).await?;
 
         match holder.step(lease.as_ref(), node.revision().0) {
