@@ -4,7 +4,7 @@
 //! with the reason.
 
 use super::Member;
-use skiff_base::version::VERSION;
+use skiff_base::version::{VERSION, major_and_minor, skiff_release};
 use skiff_object::{Reason, Status};
 
 /// The first release that knows the further keys which a rotation of the token or the CAs brings.
@@ -52,14 +52,8 @@ pub fn check_rotation(others: &[Member]) -> Result<(), Status> {
 
 /// The names of the members that run an earlier release of skiff.
 pub(super) fn earlier_than(first: (u64, u64), members: &[Member]) -> Vec<&str> {
-    let release = |member: &Member| major_and_minor(member.version.split_once("+skiff")?.1);
-    let is_earlier = |member: &&Member| release(member).is_none_or(|release| release < first);
+    let is_earlier = |member: &&Member| skiff_release(&member.version).is_none_or(|release| release < first);
     members.iter().filter(is_earlier).map(|member| member.name.as_str()).collect()
-}
-
-fn major_and_minor(version: &str) -> Option<(u64, u64)> {
-    let mut parts = version.trim_start_matches('v').split('.');
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
 /// Whether servers of these versions can be in the same cluster.
