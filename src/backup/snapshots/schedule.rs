@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::journal::{Failure, Journal};
 use super::timetable::History;
-use super::{Backup, BackupError, SnapshotSchedule, free_bytes, warnings};
+use super::{Backup, BackupError, SnapshotSchedule, free_bytes, volumes, warnings};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::health::Fault;
@@ -121,6 +121,10 @@ impl Backup {
             Ok(taken) => {
                 self.note(|journal| journal.since = Some(self.now()));
                 self.prune(&mut ledger, self.scheduled_rule()).await;
+                // The next change of a volume may never come to repeat a prune that has failed.
+                if ledger.series(volumes::RULE.prefix).next().is_some() {
+                    self.prune(&mut ledger, volumes::RULE).await;
+                }
                 self.prune_orphans(&ledger).await;
                 for warning in warnings(taken.bytes, self.config.keep_bytes, free_bytes(&self.config.folder)) {
                     tracing::warn!(folder = %self.config.folder.display(), "{warning}");

@@ -25,14 +25,19 @@ const BLOCKING_MAX: Duration = Duration::from_secs(60);
 /// Marks an event whose objects were removed.
 pub const TRUNCATED: &str = "audit.k8s.io/truncated";
 
-/// A narrow policy may write nothing for long, so the last loss counts for this long.
-const LOSS_LIFETIME: Duration = Duration::from_secs(600);
 static EVENTS_LOST: Fault = Fault::error(
     "AuditEventsLost",
     "audit events cannot be written, and are lost",
     "Check the disk of the audit log, or the audit webhook. The server's log has the error.",
 )
 .after_secs(10);
+static EVENTS_DROPPED: Fault = Fault::warning(
+    "AuditEventsDropped",
+    "audit events were dropped, because their writer is too slow",
+    "Narrow the audit policy, or give the writer a larger buffer.",
+);
+/// Nothing shows that a writer has become fast enough, so a drop counts for this long.
+const DROP_LIFETIME: Duration = Duration::from_secs(600);
 
 /// An audit backend. It receives batches of events in order.
 pub trait Writer: Send + 'static {
@@ -211,7 +216,7 @@ impl Queue {
                 }
                 let (batch, dropped) = self.pop();
                 if dropped > 0 {
-                    EVENTS_LOST.raise_for(&format!("{} is too slow", writer.name()), "", LOSS_LIFETIME);
+                    EVENTS_DROPPED.raise_for(writer.name(), "", DROP_LIFETIME);
                     tracing::warn!(
                         backend = writer.name(),
                         dropped,
@@ -231,13 +236,10 @@ impl Queue {
                     // The request may have stopped waiting.
                     let _ = written.send(outcome.is_ok());
                 }
+                EVENTS_LOST.set(writer.name(), outcome.is_err().then_some(""));
                 match outcome {
-                    Ok(()) => {
-                        EVENTS_LOST.clear(writer.name());
-                        is_failing = false;
-                    }
+                    Ok(()) => is_failing = false,
                     Err(error) => {
-                        EVENTS_LOST.raise_for(writer.name(), "", LOSS_LIFETIME);
                         metrics.audit_errors.with(&[writer.name()]).add(count);
                         if !std::mem::replace(&mut is_failing, true) {
                             tracing::warn!(backend = writer.name(), error, "cannot write audit events; they are lost");

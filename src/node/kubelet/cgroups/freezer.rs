@@ -115,6 +115,15 @@ impl Freezer {
         Stopping { freezer: self.clone(), uid: uid.to_owned() }
     }
 
+    /// Tries again what the end of a backup has failed to thaw, unless another backup is under way.
+    pub fn retry_thaw(&self) {
+        let mut state = self.0.lock();
+        if state.frozen.is_empty() {
+            // The fault tells the result.
+            let _ = state.thaw_again();
+        }
+    }
+
     pub fn is_frozen(&self, uid: &str) -> bool {
         self.0.lock().has_frozen(uid)
     }
@@ -208,10 +217,6 @@ impl Drop for Stopping {
         if let Some(at) = state.stopping.iter().position(|uid| *uid == self.uid) {
             state.stopping.swap_remove(at);
         }
-        // This may have been the pod that could not be thawed. The fault tells the result.
-        if !state.unthawed.is_empty() && state.frozen.is_empty() {
-            let _ = state.thaw_again();
-        }
     }
 }
 
@@ -299,8 +304,11 @@ mod tests {
         drop(Frozen { freezer: freezer.clone(), files: vec![unwritable.clone()], record, _guardian: None });
         assert!(is_raised());
 
+        freezer.retry_thaw();
+        assert!(is_raised());
+
         fs::remove_dir(&unwritable).unwrap();
-        drop(freezer.stopping("db"));
+        freezer.retry_thaw();
         assert!(!is_raised());
     }
 

@@ -181,6 +181,8 @@ impl Cgroups {
             self.hierarchy.remove(&path);
             self.hierarchy.remove(&self.plain_pod_path(uid, class));
         }
+        // This may have been the pod that could not be thawed.
+        self.freezer.retry_thaw();
     }
 
     /// UIDs of the pods that have a cgroup in any hierarchy.

@@ -169,6 +169,8 @@ impl LeaseKeeper {
             HolderStep::Write(write) => self.write(&node, &write).await?,
             HolderStep::Wait(pods) => {
                 gate::renew(&Renewal::none(pods));
+                // A fenced node has nothing to give back.
+                MAY_HOLD.send_replace(self.may_guard_pods);
                 return Ok(Next::After(RENEW_INTERVAL));
             }
         }

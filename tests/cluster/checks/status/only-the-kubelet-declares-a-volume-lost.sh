@@ -19,5 +19,5 @@ is "without the directory" yes "$(works '[ $(lost) = 1 ]')"
 editor a delete events --all >/dev/null
 is "without the Events" 1 "$(lost)"
 mkdir $directory; running -n a pod/user
-is "with the directory" 0 "$(lost)"
+is "with the directory" yes "$(works '[ $(lost) = 0 ]')"
 tally
