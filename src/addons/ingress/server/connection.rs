@@ -43,9 +43,8 @@ pub struct Connection {
     pub server: Arc<Server>,
     pub peer: IpAddr,
     pub local: SocketAddr,
-    /// `peer` and the local port as header values.
+    /// `peer` as a header value.
     pub peer_text: HeaderValue,
-    pub port_text: HeaderValue,
     /// `None` without TLS.
     pub session: Option<Session>,
     pub place: Arc<Place>,
@@ -101,8 +100,7 @@ async fn handshake(
     }
     let protocol = server.table.load().port(local).ok_or_else(no_route)?.protocol;
     let peer_text = headers::address(peer);
-    let port_text = local.port().into();
-    let mut connection = Connection { server, peer, local, peer_text, port_text, session: None, place };
+    let mut connection = Connection { server, peer, local, peer_text, session: None, place };
     let hello = match protocol {
         PortProtocol::Http => return Ok((connection, Box::new(stream), None)),
         PortProtocol::Tcp => {

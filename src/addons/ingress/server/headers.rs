@@ -128,10 +128,22 @@ fn forwarded(headers: &mut HeaderMap, connection: &Connection, trusted: &[IpNet]
         join(headers, FORWARDED_FOR, b", ");
     }
     headers.insert(REAL_IP, if client == connection.peer { connection.peer_text.clone() } else { address(client) });
-    headers.entry(FORWARDED_HOST).or_insert(host);
-    headers.entry(FORWARDED_PORT).or_insert_with(|| connection.port_text.clone());
+
     let scheme = HeaderValue::from_static(if connection.session.is_some() { "https" } else { "http" });
-    (client, *headers.entry(FORWARDED_PROTO).or_insert(scheme) == "https")
+    let is_tls = *headers.entry(FORWARDED_PROTO).or_insert(scheme) == "https";
+    headers.entry(FORWARDED_PORT).or_insert_with(|| port_of_url(host.as_bytes(), is_tls));
+    headers.entry(FORWARDED_HOST).or_insert(host);
+    (client, is_tls)
+}
+
+/// Returns the port of the client's URL. Behind a tunnel or a forwarded port, it differs from the port of the listener.
+pub fn port_of_url(host: &[u8], is_tls: bool) -> HeaderValue {
+    let colon = host.iter().rposition(|byte| *byte == b':');
+    let digits = colon.and_then(|at| str::from_utf8(&host[at + 1..]).ok());
+    match digits.and_then(|digits| digits.parse::<u16>().ok()) {
+        Some(port) => HeaderValue::from(port),
+        None => HeaderValue::from_static(if is_tls { "443" } else { "80" }),
+    }
 }
 
 /// Includes spellings with underscores, which many backends treat as the same header.

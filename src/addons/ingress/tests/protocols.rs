@@ -214,6 +214,20 @@ async fn client_addresses_come_only_from_trusted_peers() {
 }
 
 #[tokio::test]
+async fn the_forwarded_port_is_that_of_the_clients_url() {
+    let mut proxy = Proxy::new().await;
+    proxy.apply(&(class("ingress.skiff.io/trusted-proxies: 127.0.0.1") + &ingresses(&["web/ a"])));
+    for (line, expected) in [
+        ("web/", "x-forwarded-port=80\n"),
+        ("web:8080/", "x-forwarded-port=8080\n"),
+        ("web/|X-Forwarded-Proto: https", "x-forwarded-port=443\n"),
+        ("web/|X-Forwarded-Proto: https|X-Forwarded-Port: 8443", "x-forwarded-port=8443\n"),
+    ] {
+        proxy.check(&[(line, expected)]).await;
+    }
+}
+
+#[tokio::test]
 async fn tls_is_passed_through_or_started_anew() {
     let (mut outer, mut inner) = (Proxy::new().await, Proxy::new().await);
     let (pem, key) = certificate("web");

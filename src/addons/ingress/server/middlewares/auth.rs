@@ -91,10 +91,11 @@ fn question(service: &ForwardAuth, head: &Parts, connection: &Connection) -> htt
 
     let scheme = if connection.session.is_some() { "https" } else { "http" };
     let host = head.headers.get(HOST).map_or(&[][..], HeaderValue::as_bytes);
+    let port = headers::port_of_url(host, connection.session.is_some());
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     for (name, value) in [
         ("x-forwarded-for", connection.peer_text.as_bytes()),
-        ("x-forwarded-port", connection.port_text.as_bytes()),
+        ("x-forwarded-port", port.as_bytes()),
         ("x-forwarded-proto", scheme.as_bytes()),
         ("x-forwarded-host", host),
         ("x-forwarded-method", head.method.as_str().as_bytes()),
