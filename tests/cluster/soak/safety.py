@@ -14,6 +14,8 @@ from host import Host
 from system import read, require, timestamp, within
 
 WRITES = "/api/v1/namespaces/kube-public/configmaps"
+# For 30 s, conntrack takes a ping with an earlier ID for that connection. A restarted container repeats its PIDs, which are the IDs.
+PING_MEMORY_SECONDS = 32
 
 
 class Writes:
@@ -142,7 +144,7 @@ class Jail:
         require("pings from all nodes", lambda: len(self.last_pings) >= len(listeners) * len(self.cluster.nodes))
         spec = {"podSelector": {"matchLabels": {"app": "jailed"}}, "policyTypes": ["Ingress", "Egress"]}
         self.cluster.api.call("POST", f"{NETWORKING}/networkpolicies", {"metadata": {"name": "jail"}, "spec": spec})
-        require("the policy to stop the pings", lambda: time.monotonic() - max(self.last_pings.values()) > 5)
+        require("the policy to stop the pings", lambda: time.monotonic() - max(self.last_pings.values()) > PING_MEMORY_SECONDS)
         self.is_closed = True
 
     def listen(self, listener: socket.socket) -> None:
