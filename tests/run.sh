@@ -144,10 +144,8 @@ checks() {
   if [[ $chosen = *dashboard* ]]; then must install_packages chromium; fi
   if [[ $chosen = *acme* ]]; then must install_packages "${acme_packages[@]}"; fi
   if [[ $chosen = *health* ]]; then must install_packages prometheus-alertmanager; fi
-  if [[ $chosen = *copies* ]]; then
-    must install_packages "${copies_packages[@]}"
-    must install_from_conda helm kubernetes-helm
-  fi
+  if [[ $chosen = *copies* || $chosen = *backups* ]]; then must install_packages "${copies_packages[@]}"; fi
+  if [[ $chosen = *copies* ]]; then must install_from_conda helm kubernetes-helm; fi
   if [[ $chosen = *homelab* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
   must has_disk_space
   count isolated env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
