@@ -49,7 +49,8 @@ async def follow(directory: Path, name: str, address: str) -> None:
         await asyncio.sleep(PAUSE_SECS)
 
     secs = max(0, max(await asyncio.gather(*requests)) - fault.stat().st_mtime)
-    print(f"{name} {secs if secs < WINDOW_SECS - SLOW_SECS else math.inf}", flush=True)
+    # One write, since two of these programs share a pipe and end at the same moment.
+    os.write(1, f"{name} {secs if secs < WINDOW_SECS - SLOW_SECS else math.inf}\n".encode())
 
 
 async def measure(directory: Path, targets: list[str]) -> None:
