@@ -16,7 +16,7 @@ use skiff_object::PatchKind;
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::servicelb::{OBSTACLES_ANNOTATION, Obstacle, Obstacles};
-use skiff_object::view::{Node, Service, servicelb};
+use skiff_object::view::{EndpointSlice, Node, Service, servicelb};
 
 /// Changes within this time are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -139,10 +139,38 @@ fn addresses(snap: &Snapshot, node: &str) -> BTreeSet<IpAddr> {
     }
     let has_endpoint = |service: &ObjectView<Service>| {
         let slices = snap.slices_of_service(service.namespace(), service.name());
-        slices.iter().any(|slice| servicelb::ready_nodes(slice).any(|name| name == node))
+        slices.iter().any(|slice| serves_on(slice, node))
     };
     let services = snap.list::<Service>("");
     let pooled = services.iter().filter(|service| servicelb::state(service) == Some(servicelb::ADDRESS_POOL));
     let served = pooled.filter(|service| service.spec.external_traffic_policy != "Local" || has_endpoint(service));
     served.flat_map(|service| servicelb::addresses(service)).collect()
+}
+
+/// An endpoint that serves and does not terminate is unready only because the leader takes its machine for dead. The
+/// node knows better, and may lose its last server before that suspicion is withdrawn.
+fn serves_on(slice: &EndpointSlice, node: &str) -> bool {
+    let mut local = slice.endpoints.iter().filter(|endpoint| endpoint.node_name.as_deref() == Some(node));
+    local.any(|endpoint| {
+        let conditions = &endpoint.conditions;
+        conditions.ready.unwrap_or(true) || (conditions.serving == Some(true) && conditions.terminating != Some(true))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn serves(node: &str, conditions: serde_json::Value) -> bool {
+        let slice = serde_json::json!({"endpoints": [{"nodeName": node, "conditions": conditions}]});
+        serves_on(&serde_json::from_str(&slice.to_string()).unwrap(), "n1")
+    }
+
+    #[test]
+    fn a_node_that_is_taken_for_dead_stays_a_candidate() {
+        assert!(serves("n1", serde_json::json!({"ready": false, "serving": true, "terminating": false})));
+        assert!(!serves("n1", serde_json::json!({"ready": false, "serving": true, "terminating": true})));
+        assert!(!serves("n1", serde_json::json!({"ready": false, "serving": false})));
+        assert!(!serves("n2", serde_json::json!({"ready": true})));
+    }
 }
