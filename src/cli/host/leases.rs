@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use skiff_base::version::skiff_release;
+
 /// Longer Leases are renewed durably.
 const DURATION_SECS_MAX: u64 = 60;
 /// The first release with renewals in memory.
-const FIRST_RELEASE: (u32, u32) = (0, 3);
+const FIRST_RELEASE: (u64, u64) = (0, 3);
 
 /// Makes kubectl print the durations of the Leases of leader elections.
 pub const LIST_DURATIONS: [&str; 5] = [
@@ -21,13 +23,8 @@ pub const LIST_DURATIONS: [&str; 5] = [
 
 /// Whether a server of the version `last` may have lost renewals that one of the version `next` would not make up for.
 pub fn are_at_risk(last: &str, next: &str) -> bool {
-    release(last).is_some_and(|last| last >= FIRST_RELEASE) && release(next).is_some_and(|next| next < FIRST_RELEASE)
-}
-
-/// The major and minor number in a version such as `v1.36.2+skiff0.4.0`.
-fn release(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.split_once("+skiff")?.1.split('.');
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+    skiff_release(last).is_some_and(|last| last >= FIRST_RELEASE)
+        && skiff_release(next).is_some_and(|next| next < FIRST_RELEASE)
 }
 
 /// The time after which every lost renewal has run out. `durations` is `None` if the server has not listed them.

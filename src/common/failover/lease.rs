@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use skiff_base::version::skiff_release;
 use skiff_object::kind::NODE;
 use skiff_object::node_sync::{CURRENT, ONLY_ANNOTATION};
 use skiff_object::view::Node;
 use skiff_object::{Body, Call, ObjectRef, Options, Tree};
 
 pub const ANNOTATION: &str = "failover.skiff.io/lease";
-const FIRST_RELEASE: [u32; 2] = [0, 5];
+const FIRST_RELEASE: (u64, u64) = (0, 5);
 
 /// A renewal lasts this long from the moment before its read was sent.
 pub const DURATION: Duration = Duration::from_secs(18);
@@ -82,8 +83,7 @@ pub struct Leader {
 
 /// Returns whether the node's kubelet is of a release with fail-over.
 pub fn is_known_to(node: &Node) -> bool {
-    let Some((_, release)) = node.status.node_info.kubelet_version.split_once("+skiff") else { return false };
-    release.split('.').map_while(|part| part.parse::<u32>().ok()).ge(FIRST_RELEASE)
+    skiff_release(&node.status.node_info.kubelet_version).is_some_and(|release| release >= FIRST_RELEASE)
 }
 
 /// Returns the options of a renewal's read. It needs a server, which leaves out all of the Node but the lease.
