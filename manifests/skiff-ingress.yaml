@@ -71,6 +71,10 @@ rules:
 - apiGroups: [""]
   resources: [services]
   verbs: [create, patch, delete]
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  resourceNames: [skiff-ingress-ipv4, skiff-ingress-ipv6]
+  verbs: [create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -8,13 +8,13 @@ use skiff_client::{Cache, Client, EventRecorder};
 use skiff_cluster::cluster::PeerClient;
 use skiff_config::ServerConfig;
 use skiff_config::components::{
-    Component, Components, GATEWAY_API, HELM_CONTROLLER, LOCAL_STORAGE, TRAEFIK, UPGRADE_CONTROLLER,
+    Component, Components, GATEWAY_API, HELM_CONTROLLER, LOCAL_STORAGE, SERVICELB, TRAEFIK, UPGRADE_CONTROLLER,
 };
 use skiff_controllers::addons::definitions::Definitions;
 use skiff_controllers::helm;
 use skiff_controllers::runtime::{self, Options, Settings};
 use skiff_ingress as ingress;
-use skiff_ingress::controller::Certificates;
+use skiff_ingress::controller::{Certificates, LoadBalancer, Neighbours};
 use skiff_object::User;
 use skiff_object::view::gateway;
 use skiff_upgrade as upgrade;
@@ -59,6 +59,7 @@ pub struct PackagedControllers {
     components: Components,
     cluster_domain: String,
     certificates: Option<Arc<skiff_acme::Settings>>,
+    load_balancer: LoadBalancer,
     helm: helm::JobSettings,
     upgrade_command: upgrade::UpgradeCommand,
     peer_client: PeerClient,
@@ -67,7 +68,10 @@ pub struct PackagedControllers {
 impl PackagedControllers {
     pub fn of(config: &ServerConfig, peer_client: PeerClient) -> Self {
         let (image, proxy_variables) = (config.helm_job_image.clone(), proxy_variables(config));
+        // A cloud charges for each load balancer, and sends to node ports, which the ingress does not have.
+        let has_other = !config.components.has(&SERVICELB) && !config.node.cloud.is_external;
         Self {
+            load_balancer: if has_other { LoadBalancer::Other } else { LoadBalancer::BuiltIn },
             components: config.components.clone(),
             cluster_domain: config.network.cluster_domain.clone(),
             certificates: config.certificates.clone(),
@@ -86,7 +90,8 @@ impl PackagedControllers {
         }
         if self.components.has(&TRAEFIK) {
             let certificates = if self.certificates.is_some() { Certificates::On } else { Certificates::Off };
-            ingress::controller::start(scope, cache, client, recorder, &self.cluster_domain, certificates);
+            let neighbours = Neighbours { certificates, load_balancer: self.load_balancer };
+            ingress::controller::start(scope, cache, client, recorder, &self.cluster_domain, neighbours);
         }
         if let Some(settings) = &self.certificates {
             skiff_acme::start(scope, cache, client, recorder, settings.clone());

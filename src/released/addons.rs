@@ -16,7 +16,20 @@ pub mod dashboard { pub use skiff_dashboard::{PATH, routes}; }
 pub mod ingress {
     pub use skiff_ingress::{ACME_CHALLENGES, ACME_CHALLENGES_NAMESPACE, COMPONENT, HostClaim, SecretUse, Source,
         host_claims, route_kinds, unanswered_requests};
-    pub mod controller { pub use skiff_ingress::controller::{Certificates, start}; }
+    pub mod controller {
+        use std::sync::Arc;
+
+        use skiff_base::service::Scope;
+        use skiff_client::{Cache, Client, EventRecorder};
+        pub use skiff_ingress::controller::Certificates;
+        use skiff_ingress::controller::Neighbours;
+
+        pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder, cluster_domain: &str,
+            certificates: Certificates) {
+            let neighbours = Neighbours { certificates, ..Neighbours::default() };
+            skiff_ingress::controller::start(scope, cache, client, recorder, cluster_domain, neighbours);
+        }
+    }
     pub mod node {
         pub use skiff_ingress::node::{CANNOT_LISTEN, PORT_UNAVAILABLE, Setup, UNUSABLE_PORT, cannot_listen_on};
     }

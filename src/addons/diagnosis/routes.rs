@@ -11,7 +11,7 @@ use crate::{aliases, traffic, workloads};
 use skiff_object::kind::{
     CRON_JOB, DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, INGRESS_CLASS, SECRET, SERVICE, STATEFUL_SET,
 };
-use skiff_object::view::{LabelSelector, servicelb};
+use skiff_object::view::{LabelSelector, ingress, servicelb};
 use skiff_object::{ObjectRef, Tree, TreePath};
 
 /// Of the workloads that one Service selects, so many are examined.
@@ -140,6 +140,9 @@ fn of_backend(reader: &Reader<'_>, route: &ObjectRef, backend: Backend<'_>) -> O
 }
 
 pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
+    if service.meta().label(ingress::ADDRESS_LABEL) == Some(ingress::OPTIONAL) {
+        return None;
+    }
     let tree = reader.tree(service);
     if let Some(problem) = of_pool_address(service, &tree) {
         return Some(problem);

@@ -1,6 +1,6 @@
 //! The controller on the leader: writes statuses and events, lets nodes read the Secrets that routes reference, and
-//! keeps the Services that reserve addresses for Gateways and IngressClasses. It also publishes what it has decided about
-//! Traefik's formats.
+//! keeps the Services that reserve addresses for Gateways and IngressClasses, and the one in front of the ingress. It also
+//! publishes what it has decided about Traefik's formats.
 //!
 //! Its other objects are owned by the packaged IngressClass, so they are collected when the component is disabled.
 
@@ -20,7 +20,7 @@ use super::translate::unless_quarantined;
 use super::translate::{
     Inputs, Memo, Network, References, Translation, addresses, has_gateway_api, route_kinds, translate,
 };
-use super::{CLASS, COMPONENT, CONTROLLER, status};
+use super::{CLASS, COMPONENT, CONTROLLER, front_service, status};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, Snapshot};
@@ -50,6 +50,21 @@ pub enum Certificates {
     Off,
 }
 
+/// Who gives LoadBalancer Services their addresses.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub enum LoadBalancer {
+    #[default]
+    BuiltIn,
+    Other,
+}
+
+/// What else runs in the cluster.
+#[derive(Clone, Copy, Default)]
+pub struct Neighbours {
+    pub certificates: Certificates,
+    pub load_balancer: LoadBalancer,
+}
+
 /// Runs the controller in `scope`. `cache` watches all resources.
 pub fn start(
     scope: &Scope,
@@ -57,13 +72,13 @@ pub fn start(
     client: &Client,
     recorder: &EventRecorder,
     cluster_domain: &str,
-    certificates: Certificates,
+    neighbours: Neighbours,
 ) {
     let client = client.acting_as(User::named("system:skiff:ingress-controller", &["system:authenticated"]));
     let (cache, recorder) = (cache.clone(), recorder.reporting_as(COMPONENT));
     let domain = cluster_domain.to_owned();
     scope.supervise("ingress controller", move || {
-        run(cache.clone(), client.clone(), recorder.clone(), domain.clone(), certificates)
+        run(cache.clone(), client.clone(), recorder.clone(), domain.clone(), neighbours)
     });
 }
 
@@ -76,7 +91,7 @@ enum Write {
 /// What the last pass found.
 #[derive(Default)]
 struct State {
-    certificates: Certificates,
+    neighbours: Neighbours,
     memo: Memo,
     references: References,
     has_chart_config: bool,
@@ -93,7 +108,7 @@ async fn run(
     client: Client,
     recorder: EventRecorder,
     cluster_domain: String,
-    certificates: Certificates,
+    neighbours: Neighbours,
 ) -> Result<(), Infallible> {
     cache.synced().await;
     let others = [
@@ -107,7 +122,7 @@ async fn run(
         &CUSTOM_RESOURCE_DEFINITION,
     ];
     let mut changes = cache.subscribe(&[&route_kinds()[..], &others, &traefik::INSTALLATION_KINDS].concat());
-    let (mut state, mut failures) = (State { certificates, ..State::default() }, 0);
+    let (mut state, mut failures) = (State { neighbours, ..State::default() }, 0);
     loop {
         let _ = tokio::time::timeout(
             SYNC_TIMEOUT,
@@ -152,7 +167,9 @@ async fn execute(client: &Client, writes: Vec<Write>) -> bool {
 impl State {
     fn is_affected_by(&self, entry: &(Key, Change)) -> bool {
         let (key, change) = entry;
-        let addresses = |node: &Option<ObjectRef>| node.as_ref().map(status::node_addresses);
+        let addresses = |node: &Option<ObjectRef>| {
+            node.as_ref().map(|node| (status::node_addresses(node), front_service::internal_ips(node)))
+        };
         match key.resource() {
             resource if NODE.is(resource) => addresses(&change.before) != addresses(&change.after),
             resource if traefik::INSTALLATION_KINDS.iter().any(|kind| kind.is(resource)) => {
@@ -184,14 +201,25 @@ impl State {
             addresses: Some(&addresses),
             enter: &unless_quarantined,
         };
-        let Translation { statuses, mut warnings, references, services, mut published, .. } =
+        let Translation { statuses, mut warnings, references, mut services, front_service, mut published, .. } =
             translate(inputs, &mut self.memo);
         let mut writes = secret_access(snap, &references.secrets);
         writes.extend(gateway_class(snap));
+        if let Some(mut wanted) = front_service {
+            if self.neighbours.load_balancer == LoadBalancer::BuiltIn {
+                wanted.address = front_service::Address::None;
+            }
+            match snap.object(&front_service::key()).filter(|stored| !front_service::is_own(stored)) {
+                Some(_) => warnings.push(wanted.class.warning("Conflict", front_service::NAME_IS_TAKEN)),
+                None => _ = services.insert(front_service::key(), front_service::service(&wanted)),
+            }
+            let slices = front_service::outdated_slices(snap);
+            writes.extend(slices.into_iter().map(|slice| Write::Apply(ENDPOINT_SLICE.clone(), slice)));
+        }
         writes.extend(address_services(snap, services));
         writes.extend(self.statuses(snap, statuses));
 
-        if self.certificates == Certificates::Off {
+        if self.neighbours.certificates == Certificates::Off {
             warnings.extend(unanswered_requests(snap));
         }
         match state::State::decide(snap) {

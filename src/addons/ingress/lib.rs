@@ -11,6 +11,7 @@ mod closed;
 pub mod controller;
 mod expression;
 mod feed;
+mod front_service;
 mod htpasswd;
 mod matching;
 pub mod node;
@@ -36,13 +37,10 @@ mod trust;
 pub mod verdict;
 
 pub use rule::Source;
+pub use skiff_object::view::ingress::{CLASS, CONTROLLER};
 pub use translate::host_claims::{HostClaim, SecretUse, host_claims, unanswered_requests};
 pub use translate::route_kinds;
 
-/// Name of the packaged IngressClass and GatewayClass.
-pub const CLASS: &str = "skiff";
-/// The controller name in classes that skiff serves.
-pub const CONTROLLER: &str = "skiff.io/ingress";
 /// The ConfigMap with the pending HTTP-01 challenges, as `TOKEN: HOST KEY_AUTHORIZATION`. Every node answers them.
 pub const ACME_CHALLENGES: &str = "skiff-acme-challenges";
 pub const ACME_CHALLENGES_NAMESPACE: &str = "kube-system";

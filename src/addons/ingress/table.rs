@@ -18,6 +18,7 @@ use super::spelling::LooseMatch;
 use super::traefik::matcher::Matcher;
 use super::trust::{ClientValidation, Fingerprint, TlsOptions, self_signed};
 use skiff_object::kind::INGRESS_CLASS;
+use skiff_object::view::gateway;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
 /// Certificate authorities fetch this over plain HTTP before a certificate exists.
@@ -287,7 +288,10 @@ impl Table {
             return Some((Tls::Stream(Some(certificate), rule.clone()), options.cloned()));
         }
 
-        let is_shared = port.serves_ingresses || !port.routers.0.is_empty();
+        let has_no_routes = port.listeners.0.is_empty() && port.streams.0.is_empty();
+        let is_shared = port.serves_ingresses
+            || !port.routers.0.is_empty()
+            || (has_no_routes && port.source.kind.group != gateway::GROUP);
         let http = || {
             let options = self.tls_options.named(sni).next().or(self.default_tls_options.as_ref());
             Some((Tls::Http(Some(self.certificate_for(sni, options)?)), options.cloned()))

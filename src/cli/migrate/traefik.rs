@@ -17,7 +17,7 @@ const ANNOTATION_PREFIX: &str = "traefik.ingress.kubernetes.io/";
 const NAMED_MAX: usize = 10;
 
 const CLASS: &str = "ingressclasses.networking.k8s.io//traefik";
-/// Tunnels and scripts reach Traefik by this name, which the built-in ingress does not have.
+/// Tunnels and scripts reach Traefik by this name. The built-in ingress has it only in DNS, and with another address.
 const SERVICE_NAME: &str = "traefik.kube-system";
 
 pub fn take_over(plan: &mut Plan, source: &Source) {

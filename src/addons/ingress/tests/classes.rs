@@ -1,5 +1,6 @@
 //! Which Ingresses skiff serves, with whose defaults, and at which addresses.
 
+use super::chart::values;
 use super::guards::get_with_tls;
 use super::*;
 
@@ -82,4 +83,42 @@ async fn a_class_with_an_address_answers_only_there() {
     ));
     proxy.check(&[("both/", "<b>"), ("wiki/", "<c>")]).await;
     assert!(published(&proxy).contains("127.0.0.1"));
+}
+
+#[tokio::test]
+async fn another_load_balancer_is_asked_for_an_address_as_on_k3s() {
+    let asked = |proxy: &Proxy| proxy.translation.front_service.as_ref().map(crate::front_service::service);
+    let site = ingress("i", "web/ a", "");
+
+    let mut proxy = Proxy::of_new_cluster().await;
+    proxy.apply("");
+    assert_eq!(asked(&proxy), None);
+    proxy.apply(&(values("service: {type: ClusterIP}") + &site));
+    assert_eq!(asked(&proxy).unwrap().text("spec.type"), "ClusterIP");
+    proxy.apply(&site);
+    assert_eq!(asked(&proxy).unwrap().text("spec.type"), "LoadBalancer");
+    proxy.apply(&(values("service: {annotations: {metallb.io/loadBalancerIPs: 192.0.2.9}}") + &site));
+    assert_eq!(asked(&proxy).unwrap().text("spec.loadBalancerIP"), "192.0.2.9");
+
+    let mut upgraded = Proxy::new().await;
+    upgraded.apply(&(site + ROLE));
+    assert_eq!(asked(&upgraded), None);
+}
+
+#[tokio::test]
+async fn ingresses_publish_the_nodes_until_another_load_balancer_has_given_an_address() {
+    let service = |status: &str| {
+        format!(
+            "- {{kind: Service, name: kube-system/skiff-ingress, metadata: {{labels: {{ingress.skiff.io/address: optional}}}}, \
+             spec: {{type: LoadBalancer}}, status: {{{status}}}}}\n"
+        )
+    };
+    let published = |proxy: &Proxy| proxy.translation.statuses.last().unwrap().1.to_string();
+    let mut proxy = Proxy::of_new_cluster().await;
+    proxy.base += &ingress("i", "web/ a", "");
+
+    proxy.apply(&service(""));
+    assert!(published(&proxy).contains("192.0.2.1") && proxy.translation.warnings.is_empty());
+    proxy.apply(&service("loadBalancer: {ingress: [{ip: 192.0.2.9}]}"));
+    assert_eq!(published(&proxy), r#"{"loadBalancer":{"ingress":[{"ip":"192.0.2.9"}]}}"#);
 }

@@ -188,7 +188,7 @@ async fn another_service_has_the_page_for_an_error() {
         "a",
         &["errors: {status: ['401-403', '500'], query: '/{status}?rd={url}', service: {name: b, port: 80}}", LAN],
     );
-    proxy.check(&[("web/x", "403 Forbidden"), ("web/x", "<b> GET /403?rd=http:%2F%2Fweb%2Fx ")]).await;
+    proxy.check(&[("web/x", "403 Forbidden"), ("web/x", "<b> GET /403?rd=http%3A%2F%2Fweb%2Fx ")]).await;
 }
 
 #[tokio::test]

@@ -230,3 +230,15 @@ async fn connections_are_relayed_by_port_and_by_server_name() {
         assert_eq!(exchange(connect(port).await, &request("any/")).await, "");
     }
 }
+
+#[tokio::test]
+async fn https_answers_404_where_all_routes_are_for_plain_http() {
+    let for_web = "annotations: {traefik.ingress.kubernetes.io/router.entrypoints: web";
+    let of_ingress = ingress("i", "web/ a", "").replace("annotations: {", for_web);
+    for site in [route("r", "Host(`web`)", "a", "", "entryPoints: [web]"), of_ingress] {
+        let mut proxy = Proxy::of_new_cluster().await;
+        proxy.apply(&site);
+        proxy.check(&[("web/", "<a>")]).await;
+        assert!(get_with_tls(&proxy, "web/").await.contains("404 Not"));
+    }
+}

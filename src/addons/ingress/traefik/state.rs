@@ -17,7 +17,8 @@ use skiff_object::kind::{CLUSTER_ROLE, INGRESS_CLASS, NAMESPACE};
 use skiff_object::view::IngressClass;
 use skiff_object::{Kind, ObjectRef, Timestamp, TreePath};
 
-pub const ANNOTATION: &str = "traefik.skiff.io/state";
+pub use skiff_object::view::ingress::STATE_ANNOTATION as ANNOTATION;
+
 /// The packaged manifest has this role before the class. In a cluster from before the role, the class is the older one.
 pub const ROLE: &str = "system:skiff:ingress-traefik";
 const SERVES_RESOURCES: &str = "traefik-resources";

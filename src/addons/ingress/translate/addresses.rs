@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::super::COMPONENT;
 use super::super::rule::Source;
 use super::super::table::Frontend;
 use super::super::trust::fingerprint;
+use super::super::{COMPONENT, front_service};
 use super::{Problem, Translator};
 use skiff_base::hex::hex;
 use skiff_object::kind::{INGRESS, SERVICE};
@@ -22,7 +22,7 @@ use skiff_object::{Key, ObjectRef, StringMap, Tree, TreePath};
 const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
 /// A digest of what a Service was generated from.
-const DIGEST_ANNOTATION: &str = "ingress.skiff.io/digest";
+pub const DIGEST_ANNOTATION: &str = "ingress.skiff.io/digest";
 /// Leaves room for prefix and suffix in the 63 characters of a Service's name.
 const NAME_LEN_MAX: usize = 46;
 const LABEL_LEN_MAX: usize = 63;
@@ -41,12 +41,13 @@ pub fn is_load_balancer(service: &ObjectRef) -> bool {
 }
 
 pub fn is_generated(service: &ObjectRef) -> bool {
-    service.meta().label(PROXY_LABEL) == Some(COMPONENT)
+    service.meta().label(PROXY_LABEL) == Some(COMPONENT) || front_service::is_own(service)
 }
 
 pub fn is_current(stored: &ObjectRef, wanted: &Tree) -> bool {
     let digest = wanted.at("metadata.annotations").and_then(|all| all.get(DIGEST_ANNOTATION)?.as_str());
-    is_generated(stored) && is_load_balancer(stored) && stored.meta().annotation(DIGEST_ANNOTATION) == digest
+    let has_type = stored.view::<Service>().spec.kind == wanted.text("spec.type");
+    is_generated(stored) && has_type && stored.meta().annotation(DIGEST_ANNOTATION) == digest
 }
 
 /// The values in `spec.addresses`.
@@ -90,7 +91,8 @@ impl Translator<'_> {
     pub(super) fn report_taken_ports(&mut self) {
         let Some(published) = self.inputs.addresses.filter(|_| !self.out.table.ports.is_empty()) else { return };
         for service in self.inputs.services.list::<Service>("") {
-            if !servicelb::addresses(&service).iter().any(|address| published.contains(address)) {
+            let is_on_nodes = servicelb::addresses(&service).iter().any(|address| published.contains(address));
+            if !is_on_nodes || front_service::is_own(service.object()) {
                 continue;
             }
             let winner = Source { kind: &SERVICE, object: service.object().clone() };
@@ -140,27 +142,34 @@ pub(super) fn assigned(name: &str, service: Option<&Service>, requested: Vec<IpA
 }
 
 pub(super) fn service(key: &Key, owner: &Source, request: Request<'_>) -> Tree {
-    let (name, uid) = (owner.object.key().name(), owner.object.meta().uid());
     let Request { pool, addresses: requested, ports, mut labels, mut annotations } = request;
     labels.insert(PROXY_LABEL, COMPONENT);
     annotations.insert(POOL_ANNOTATION, pool);
     annotations.extend((!requested.is_empty()).then(|| (IPS_ANNOTATION, servicelb::message(requested))));
     annotations.insert(DIGEST_ANNOTATION, hex(&fingerprint([format!("{ports:?}{labels:?}{annotations:?}")])));
-    let port = |port: &u16| json!({"name": format!("port-{port}"), "port": port, "protocol": "TCP"});
     json!({
         "metadata": {
             "namespace": key.namespace(),
             "name": key.name(),
             "labels": labels,
             "annotations": annotations,
-            "ownerReferences": [{"apiVersion": owner.kind.api_version(), "kind": owner.kind.kind, "name": name, "uid": uid}],
+            "ownerReferences": [owner_reference(owner)],
         },
         "spec": {
             "type": "LoadBalancer",
             "loadBalancerClass": servicelb::CLASS,
             "allocateLoadBalancerNodePorts": false,
             "ipFamilyPolicy": "PreferDualStack",
-            "ports": ports.iter().map(port).collect::<Vec<_>>(),
+            "ports": tcp_ports(&ports),
         },
     })
+}
+
+pub fn owner_reference(owner: &Source) -> Tree {
+    let (name, uid) = (owner.object.key().name(), owner.object.meta().uid());
+    json!({"apiVersion": owner.kind.api_version(), "kind": owner.kind.kind, "name": name, "uid": uid})
+}
+
+pub fn tcp_ports(ports: &BTreeSet<u16>) -> Vec<Tree> {
+    ports.iter().map(|port| json!({"name": format!("port-{port}"), "port": port, "protocol": "TCP"})).collect()
 }

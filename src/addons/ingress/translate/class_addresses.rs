@@ -1,13 +1,15 @@
 //! The floating addresses of IngressClasses.
 //!
 //! A class gets its addresses as a Gateway does. Its routes answer only there, also while the addresses are pending,
-//! because such a class is often for a private network. The routes of the packaged class also answer on the nodes.
+//! because such a class is often for a private network. The routes of the packaged class also answer on the nodes, and
+//! only this class can get its address from [another load balancer](crate::front_service).
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use super::addresses::{Request, assigned, service};
+use super::addresses::{Request, assigned, is_load_balancer, service};
 use super::{Problem, Translator};
+use crate::front_service::{self, Address};
 use crate::rule::Source;
 use crate::settings::list;
 use crate::table::Frontend;
@@ -16,7 +18,7 @@ use crate::{CLASS, CONTROLLER};
 use skiff_base::hex::hex;
 use skiff_object::Key;
 use skiff_object::kind::{INGRESS_CLASS, SERVICE};
-use skiff_object::view::servicelb::{DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
+use skiff_object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
 use skiff_object::view::{IngressClass, Service};
 
 const NAMESPACE: &str = "kube-system";
@@ -33,7 +35,7 @@ struct Class {
     source: Source,
     frontend: Frontend,
     service: Key,
-    /// It is `None` if the annotations are invalid.
+    /// It is `None` if the annotations are invalid, or if another load balancer gives the addresses.
     request: Option<(String, Vec<IpAddr>)>,
     addresses: Result<Vec<IpAddr>, Problem>,
 }
@@ -42,6 +44,9 @@ impl Translator<'_> {
     pub(super) fn read_class_addresses(&mut self) {
         for (index, source) in self.oldest_first(&[&INGRESS_CLASS]).into_iter().enumerate() {
             let is_own = source.object.view::<IngressClass>().spec.controller == CONTROLLER;
+            if is_own && self.read_other_balancer(&source) {
+                continue;
+            }
             let Some(request) = self.address_request(&source).filter(|_| is_own) else { continue };
 
             let name = source.object.key().name().to_owned();
@@ -63,6 +68,34 @@ impl Translator<'_> {
             self.out.published.extend(addresses.clone());
             self.classes.by_name.insert(name, Class { source, frontend, service, request: request.ok(), addresses });
         }
+    }
+
+    /// Returns whether the class has a Service for another load balancer. Nodes need not know, since its connections
+    /// arrive at their own addresses.
+    fn read_other_balancer(&mut self, source: &Source) -> bool {
+        if source.object.key().name() != CLASS || self.inputs.addresses.is_none() {
+            return false;
+        }
+        let service = front_service::key();
+        self.out.references.services.insert(service.clone());
+        let stored = self.inputs.services.object(&service).filter(|stored| front_service::is_own(stored));
+        let Some(stored) = stored.filter(|stored| is_load_balancer(stored)) else { return false };
+
+        let assigned = servicelb::addresses(&stored.view::<Service>());
+        let message = format!("waiting for a load balancer to give Service {NAMESPACE}/{} an address", service.name());
+        let pending = Problem("AddressNotAssigned", message);
+        match self.address_request(source) {
+            Some(Err(problem)) => self.warn(source, problem),
+            Some(Ok(_)) if assigned.is_empty() => self.warn(source, pending.clone()),
+            // The cluster may have no load balancer at all, and nobody has asked for an address.
+            _ => (),
+        }
+
+        let addresses = if assigned.is_empty() { Err(pending) } else { Ok(assigned) };
+        self.out.published.extend(addresses.clone());
+        let class = Class { source: source.clone(), frontend: Frontend::Shared, service, request: None, addresses };
+        self.classes.by_name.insert(CLASS.to_owned(), class);
+        true
     }
 
     /// Returns the pool and the addresses that a class asks for, or `None` if it shares the addresses of the nodes.
@@ -111,14 +144,38 @@ impl Translator<'_> {
 
     /// Has to follow all routes, since a Service lists their ports.
     pub(super) fn reserve_class_addresses(&mut self) {
-        let table = &self.out.table;
+        self.out.front_service = self.inputs.addresses.and_then(|_| self.wanted_front_service());
         for class in self.classes.by_name.values().filter(|_| self.inputs.addresses.is_some()) {
             let Some((pool, addresses)) = &class.request else { continue };
-            let open = table.ports.keys().filter(|(_, frontend)| *frontend == class.frontend).map(|(port, _)| *port);
-            let ports: BTreeSet<u16> = open.chain([table.settings.http_port, table.settings.https_port]).collect();
+            let ports = self.ports_at(class.frontend);
             let request =
                 Request { pool, addresses, ports, labels: Default::default(), annotations: Default::default() };
             self.out.services.insert(class.service.clone(), service(&class.service, &class.source, request));
         }
+    }
+
+    /// Unless the class asks for an address, the Service begins with the first route. A cluster from before the defaults
+    /// of k3s gets none, since its Ingresses would no longer publish the nodes.
+    fn wanted_front_service(&self) -> Option<front_service::Wanted> {
+        let object = self.inputs.routes.object(&INGRESS_CLASS.key("", CLASS))?.clone();
+        let class = Source { kind: &INGRESS_CLASS, object };
+        let state = &self.routers.state;
+        let has_begun = self.out.table.ports.keys().any(|(_, frontend)| *frontend == Frontend::Shared)
+            || self.inputs.services.object(&front_service::key()).is_some();
+        let wants_nodes = class.object.meta().annotation(POOL_ANNOTATION).is_some();
+
+        let address = match self.address_request(&class) {
+            Some(Ok((pool, ips))) => Address::Requested { pool, ips },
+            _ if !(state.has_k3s_defaults && state.serves_resources && has_begun) => return None,
+            None if !wants_nodes && !state.chart.is_internal => Address::Optional,
+            _ => Address::None,
+        };
+        Some(front_service::Wanted { class, ports: self.ports_at(Frontend::Shared), address })
+    }
+
+    fn ports_at(&self, frontend: Frontend) -> BTreeSet<u16> {
+        let table = &self.out.table;
+        let open = table.ports.keys().filter(|(_, at)| *at == frontend).map(|(port, _)| *port);
+        open.chain([table.settings.http_port, table.settings.https_port]).collect()
     }
 }

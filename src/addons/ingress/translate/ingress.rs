@@ -148,6 +148,8 @@ impl Translator<'_> {
             };
             if has_tls || has_websecure || options.is_passthrough || self.redirects_all_hosts(&options) {
                 self.listen(&source, PortProtocol::Tls);
+            } else if dialect == Dialect::Traefik && state.has_k3s_defaults {
+                self.expect_websecure(&source);
             }
             served.others.push((source, options));
         }

@@ -5,14 +5,13 @@ use crate::traefik::CLASS as TRAEFIK;
 use crate::traefik::state::State;
 use crate::{CLASS, CONTROLLER};
 use skiff_client::ObjectView;
+use skiff_object::view::ingress::DEFAULTED_ANNOTATION;
 use skiff_object::view::servicelb::IPS_ANNOTATION;
 use skiff_object::view::{Ingress, IngressClass};
 use skiff_object::{ObjectRef, TreePath};
 
 /// In a new cluster, Ingresses can be created this long before the packaged class.
 const CLASS_DELAY_SECS: i64 = 60;
-/// The API server sets this when it fills in one of skiff's classes.
-const DEFAULTED: &str = "ingress.skiff.io/class-is-defaulted";
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
 /// The controller whose defaults an Ingress expects. The annotations of both apply in either case.
@@ -59,7 +58,7 @@ pub fn serving_class<'c>(
 pub fn dialect(ingress: &ObjectRef, state: &State) -> Dialect {
     // A class that the API has filled in does not tell which controller the author had in mind.
     let name = class_name(ingress);
-    let has_chosen_skiff = name.as_deref() == Some(CLASS) && ingress.meta().annotation(DEFAULTED).is_none();
+    let has_chosen_skiff = name.as_deref() == Some(CLASS) && ingress.meta().annotation(DEFAULTED_ANNOTATION).is_none();
     let is_of_k3s_user = state.has_k3s_defaults && !has_chosen_skiff;
     let is_marked = |prefix| ingress.meta().annotations.keys().any(|key| key.starts_with(prefix));
     match name.as_deref() {

@@ -41,7 +41,6 @@ use http::StatusCode;
 pub use isolation::{Network, has_host_port};
 pub use memo::Memo;
 
-use super::CLASS;
 use super::expression::{Anchor, Expression};
 use super::rule::{Backend, Filter, Policy, Protocol, Rule, Sequence, Source, Upstream};
 use super::settings::{self, Annotations, Settings, Unused};
@@ -50,6 +49,7 @@ use super::table::Table;
 use super::traefik::state::{State, Wishes};
 use super::trust::{Bundle, Fingerprint};
 use super::verdict::Verdict;
+use super::{CLASS, front_service};
 use skiff_client::quarantine::{self, Working};
 use skiff_client::{Change, ObjectEvent, Snapshot};
 use skiff_object::kind::{
@@ -88,6 +88,8 @@ pub struct Translation {
     pub references: References,
     /// The Services that reserve addresses for Gateways and IngressClasses.
     pub services: BTreeMap<Key, Tree>,
+    /// Its address applies only in a cluster without skiff's own load balancer.
+    pub front_service: Option<front_service::Wanted>,
     /// The addresses of each IngressClass that has its own.
     pub published: Vec<Vec<IpAddr>>,
 }
@@ -196,6 +198,7 @@ pub fn translate(inputs: Inputs<'_>, memo: &mut Memo) -> Translation {
     translator.reserve_class_addresses();
 
     translator.report_taken_ports();
+    translator.open_websecure();
     translator.challenges();
     translator.out.table.sort_routes();
     translator.memo.sweep();

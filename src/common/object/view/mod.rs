@@ -44,6 +44,7 @@ mod common;
 mod config;
 mod dra;
 pub mod gateway;
+pub mod ingress;
 mod node;
 mod placement;
 mod pod;

@@ -3,6 +3,7 @@
 use super::Attributes;
 use super::plugin::Plugin;
 use skiff_object::tree::{Tree, TreePath};
+use skiff_object::view::ingress::{CONTROLLER, DEFAULTED_ANNOTATION};
 use skiff_object::{ObjectRef, Status};
 
 const STORAGE: &str = "storageclass.kubernetes.io/is-default-class";
@@ -43,8 +44,8 @@ impl Plugin for DefaultIngressClass {
         {
             ingress.set("spec.ingressClassName", class.key().name());
             // The built-in ingress gives the defaults of k3s only to an Ingress whose author has not chosen skiff.
-            if class.tree().text("spec.controller") == "skiff.io/ingress" {
-                ingress["metadata"]["annotations"]["ingress.skiff.io/class-is-defaulted"] = "true".into();
+            if class.tree().text("spec.controller") == CONTROLLER {
+                ingress["metadata"]["annotations"][DEFAULTED_ANNOTATION] = "true".into();
             }
         }
         Ok(())

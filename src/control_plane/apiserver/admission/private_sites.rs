@@ -5,6 +5,7 @@ use super::plugin::Plugin;
 use skiff_base::version::skiff_release;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::view::Node;
+use skiff_object::view::ingress::{CLASS, CONTROLLER, STATE_ANNOTATION};
 use skiff_object::view::servicelb::{IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
 use skiff_object::{ObjectRef, Status};
 
@@ -16,9 +17,6 @@ pub(super) const RESOURCES: &[&str] =
 /// The ingress of this release is the first that knows these guards.
 const FIRST_RELEASE: (u64, u64) = (0, 5);
 const NODES_NAMED_MAX: usize = 5;
-const PACKAGED_CLASS: &str = "skiff";
-/// The ingress's controller says here whether Traefik's resources are meant for skiff.
-const TRAEFIK_STATE: &str = "traefik.skiff.io/state";
 
 pub struct PrivateSites;
 
@@ -66,7 +64,7 @@ fn is_private_class(class: &Tree) -> bool {
         Some(pool) if !pool.eq_ignore_ascii_case(NODES_POOL) => true,
         _ => annotation(IPS_ANNOTATION).is_some_and(|addresses| !addresses.is_empty()),
     };
-    has_address && class.text("spec.controller") == "skiff.io/ingress" && class.text("metadata.name") != PACKAGED_CLASS
+    has_address && class.text("spec.controller") == CONTROLLER && class.text("metadata.name") != CLASS
 }
 
 fn asks_all_clients_for_certificates(option: &Tree) -> bool {
@@ -74,7 +72,7 @@ fn asks_all_clients_for_certificates(option: &Tree) -> bool {
 }
 
 fn serves_traefiks_resources(on: &Attributes<'_>) -> bool {
-    let state = on.get(CLASSES, "", PACKAGED_CLASS).and_then(|class| class.meta().annotation(TRAEFIK_STATE));
+    let state = on.get(CLASSES, "", CLASS).and_then(|class| class.meta().annotation(STATE_ANNOTATION));
     let state = state.and_then(|state| serde_json::from_str::<serde_json::Value>(state).ok());
     state.is_some_and(|state| state["servesResources"] == true)
 }

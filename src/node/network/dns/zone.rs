@@ -14,7 +14,7 @@ use super::reversed;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::ObjectRef;
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE};
-use skiff_object::view::{EndpointSlice, Node, Service, servicelb};
+use skiff_object::view::{EndpointSlice, Node, Service, ingress, servicelb};
 
 /// The version of the specification, which `dns-version` answers.
 const SCHEMA_VERSION: &str = "1.1.0";
@@ -142,7 +142,7 @@ impl Zone {
                 let ip = dashed.replace('-', ".").parse::<IpAddr>().or_else(|_| dashed.replace('-', ":").parse());
                 ip.map_or(Answer::NoSuchName, |ip| addresses(name, qtype, [ip]))
             }
-            ["svc", namespace, service, rest @ ..] => match snap.find::<Service>(namespace, service) {
+            ["svc", namespace, service, rest @ ..] => match find_service(snap, namespace, service) {
                 Some(service) => self.service(snap, name, &service, rest, qtype),
                 None => Answer::NoSuchName,
             },
@@ -221,6 +221,12 @@ impl Zone {
             true => Answer::Elsewhere,
         }
     }
+}
+
+/// Tunnels that were set up for k3s know its ingress as `traefik`.
+fn find_service(snap: &Snapshot, namespace: &str, name: &str) -> Option<ObjectView<Service>> {
+    let is_ingress_of_k3s = (namespace, name) == (ingress::SERVICE_NAMESPACE, "traefik");
+    snap.find(namespace, name).or_else(|| snap.find(namespace, is_ingress_of_k3s.then_some(ingress::SERVICE_NAME)?))
 }
 
 /// One address and port behind a Service's name.

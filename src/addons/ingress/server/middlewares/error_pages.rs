@@ -37,8 +37,9 @@ pub async fn fetch(pending: Vec<Pending>, status: StatusCode, record: &RequestRe
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let url = format!("{}://{}{}", header("x-forwarded-proto"), header(HOST.as_str()), uri.path_and_query()?);
     let target = pages.target.replace("{status}", shown.as_str()).replace("{originalStatus}", status.as_str());
-    let mut request =
-        Request::get(target.replacen("{url}", &escape(&url), 1)).body(Either::Left(Full::default())).ok()?;
+    // Traefik escapes colons too.
+    let url = escape(&url).replace(':', "%3A");
+    let mut request = Request::get(target.replacen("{url}", &url, 1)).body(Either::Left(Full::default())).ok()?;
 
     // The conditions of the request are about the page that has failed.
     headers::remove_hop_by_hop(&mut headers);

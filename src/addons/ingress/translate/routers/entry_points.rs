@@ -25,6 +25,7 @@ impl Translator<'_> {
     pub(super) fn open_for_http(&mut self, source: Source) -> Served {
         // Certificate authorities and mistyped links come here.
         self.open_entry_point(&source, WEB, PortProtocol::Http);
+        self.expect_websecure(&source);
         self.open_named(source, PortProtocol::Http)
     }
 
@@ -119,6 +120,19 @@ impl Translator<'_> {
             WEBSECURE => Some(self.out.table.settings.https_port),
             _ => self.routers.state.chart.entry_points.get(name)?.port,
         }
+    }
+
+    /// Traefik answers 404 in HTTPS also where all routes are for `web`. Every route has a better claim to the port.
+    pub fn open_websecure(&mut self) {
+        let https_port = self.out.table.settings.https_port;
+        for (frontend, source) in std::mem::take(&mut self.routers.first_routes) {
+            self.out.table.open((https_port, frontend), PortProtocol::Tls, &source);
+        }
+    }
+
+    /// Notes a route that was written for Traefik.
+    pub fn expect_websecure(&mut self, source: &Source) {
+        self.routers.first_routes.entry(self.frontend_of(source)).or_insert_with(|| source.clone());
     }
 
     /// Applies what the chart says of each entry point to its port.

@@ -15,7 +15,7 @@ mod rules;
 mod tcp;
 mod tls;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use self::entry_points::Served;
@@ -24,6 +24,7 @@ use super::ingress::Claims;
 use super::{Problem, Translator};
 use crate::CONTROLLER;
 use crate::rule::Source;
+use crate::table::Frontend;
 use crate::traefik::state::{State, how_to_agree};
 use crate::traefik::{self, Family, INGRESS_ROUTE, INGRESS_ROUTE_TCP, INGRESS_ROUTE_UDP};
 use crate::trust::TlsOptions;
@@ -40,6 +41,8 @@ pub struct Routers {
     pub state: Arc<State>,
     http: Vec<Served>,
     tcp: Vec<Served>,
+    /// For each set of addresses, this is a route for HTTP that was written for Traefik.
+    first_routes: BTreeMap<Frontend, Source>,
     /// A Middleware is translated once, however many routes use it.
     chains: HashMap<Key, Result<Chain, Problem>>,
     /// Whether the limit of nesting is reached depends on the depth at which a Middleware is used.
