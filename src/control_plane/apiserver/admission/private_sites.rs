@@ -11,12 +11,15 @@ use skiff_object::{ObjectRef, Status};
 
 const CLASSES: &str = "ingressclasses.networking.k8s.io";
 const CHART_CONFIGS: &str = "helmchartconfigs.helm.cattle.io";
+const SECRETS: &str = "secrets";
 pub(super) const RESOURCES: &[&str] =
-    &[CLASSES, CHART_CONFIGS, "tlsoptions.traefik.io", "tlsoptions.traefik.containo.us"];
+    &[CLASSES, CHART_CONFIGS, SECRETS, "tlsoptions.traefik.io", "tlsoptions.traefik.containo.us"];
 
 /// The ingress of this release is the first that knows these guards.
 const FIRST_RELEASE: (u64, u64) = (0, 5);
 const NODES_NAMED_MAX: usize = 5;
+const CHART_NAMESPACE: &str = "kube-system";
+const CHART_NAME: &str = "traefik";
 
 pub struct PrivateSites;
 
@@ -32,8 +35,8 @@ impl Plugin for PrivateSites {
             return Ok(());
         }
         let why = format!(
-            "nodes with an older skiff would ignore {guard}, and serve the Ingresses to everybody: first upgrade all \
-             nodes, such as {}",
+            "nodes with an older skiff would ignore {guard}, and could serve private Ingresses to everybody: first \
+             upgrade all nodes, such as {}",
             names.join(", ")
         );
         Err(on.forbidden(object, why))
@@ -44,13 +47,16 @@ impl Plugin for PrivateSites {
 fn new_guard(on: &Attributes<'_>, object: &Tree) -> Option<&'static str> {
     let is_new = |has: fn(&Tree) -> bool| has(object) && !on.old.is_some_and(has);
     if on.is(CLASSES) {
-        return is_new(is_private_class).then_some("the address of this class");
+        let agreement = is_new(agrees_to_traefiks_resources).then_some("Traefik's resources");
+        return is_new(is_private_class).then_some("the address of this class").or(agreement);
     }
 
+    let has_changed = |field| on.old.is_none_or(|old| old.at(field) != object.at(field));
+    let name = on.name_of(Some(object));
     let guard = if on.is(CHART_CONFIGS) {
-        let has_changed = on.old.is_none_or(|old| old.at("spec") != object.at("spec"));
-        (on.namespace == "kube-system" && on.name_of(Some(object)) == "traefik" && has_changed)
-            .then_some("these values")
+        ((on.namespace, name) == (CHART_NAMESPACE, CHART_NAME) && has_changed("spec")).then_some("these values")
+    } else if on.is(SECRETS) {
+        (on.namespace == CHART_NAMESPACE && has_values(on, name) && has_changed("data")).then_some("these values")
     } else {
         is_new(asks_all_clients_for_certificates).then_some("this TLSOption")
     };
@@ -65,6 +71,16 @@ fn is_private_class(class: &Tree) -> bool {
         _ => annotation(IPS_ANNOTATION).is_some_and(|addresses| !addresses.is_empty()),
     };
     has_address && class.text("spec.controller") == CONTROLLER && class.text("metadata.name") != CLASS
+}
+
+fn agrees_to_traefiks_resources(class: &Tree) -> bool {
+    let wish = class["metadata"]["annotations"]["ingress.skiff.io/traefik-resources"].as_str();
+    class.text("metadata.name") == CLASS && wish.is_some_and(|wish| !wish.trim().eq_ignore_ascii_case("false"))
+}
+
+fn has_values(on: &Attributes<'_>, secret: &str) -> bool {
+    let config = on.get(CHART_CONFIGS, CHART_NAMESPACE, CHART_NAME).map(|config| config.tree());
+    config.is_some_and(|config| config.items("spec.valuesSecrets").iter().any(|listed| listed.text("name") == secret))
 }
 
 fn asks_all_clients_for_certificates(option: &Tree) -> bool {

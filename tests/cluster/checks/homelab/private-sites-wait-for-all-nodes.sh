@@ -15,6 +15,7 @@ apply <<<"$(class earlier skiff.io/ingress 'skiff.io/address-pool: lan')"
 apply <<<'{apiVersion: v1, kind: Node, metadata: {name: old}}'
 runs v1.36.2+skiff0.4.0
 for guard in "${guards[@]}"; do is "$guard" '.*first upgrade all nodes, such as old' "$(answer "$guard")"; done
+is "the agreement" '.*first upgrade all nodes.*' "$(k annotate ingressclass skiff ingress.skiff.io/traefik-resources=true 2>&1)"
 is "a class that had its address" '.* configured' "$(answer "$(class earlier skiff.io/ingress 'skiff.io/address-pool: other')")"
 is "a public class" '.* created' "$(answer "$(class public skiff.io/ingress 'skiff.io/address-pool: nodes')")"
 is "another controller's class" '.* created' "$(answer "$(class vpn example.com/vpn 'skiff.io/address-pool: lan')")"
@@ -22,4 +23,8 @@ is "the TLSOption of one route" '.* created' "$(answer "$(option one)")"
 
 runs "$(field node/n1 .status.nodeInfo.kubeletVersion)"
 for guard in "${guards[@]}"; do is "after the upgrade, $guard" '.* created' "$(answer "$guard")"; done
-tally
+
+k -n kube-system patch helmchartconfig traefik --type merge -p 'spec: {valuesSecrets: [{name: values, keys: [v]}]}' >/dev/null || broken
+runs v1.36.2+skiff0.4.0
+is "a Secret with values" '.*first upgrade all nodes.*' "$(k -n kube-system create secret generic values --from-literal v={} 2>&1)"
+is "another Secret" '.* created' "$(k -n kube-system create secret generic other --from-literal v={} 2>&1)"; tally
