@@ -8,6 +8,7 @@ use crate::reader::{Lookup, Reader, mentions};
 use skiff_object::ObjectRef;
 use skiff_object::kind::{INGRESS, SERVICE};
 use skiff_object::view::gateway::HTTP_ROUTE;
+use skiff_object::view::ingress;
 
 /// Resolvers take its `target` as it is, without their search list.
 pub fn problem(reader: &Reader<'_>, alias: &ObjectRef, target: &str) -> Option<Problem> {
@@ -26,7 +27,8 @@ pub fn problem(reader: &Reader<'_>, alias: &ObjectRef, target: &str) -> Option<P
             "Add the cluster's domain, by default `cluster.local`.",
         ));
     }
-    let is_missing = matches!(reader.find_anywhere(&SERVICE, namespace, name), Lookup::Missing);
+    let mut names = [name].into_iter().chain(ingress::stand_in_for(namespace, name));
+    let is_missing = names.all(|name| matches!(reader.find_anywhere(&SERVICE, namespace, name), Lookup::Missing));
     is_missing.then(|| addresses::of_missing(reader, alias, &address, namespace))?
 }
 

@@ -30,6 +30,7 @@ use skiff_object::kind::{
 };
 use skiff_object::tree::json;
 use skiff_object::view::gateway::{GATEWAY_CLASS, GROUP};
+use skiff_object::view::ingress::is_front_service;
 use skiff_object::{Key, Kind, ObjectRef, Reason, Revision, Status, Tree, TreePath, User};
 
 /// Name of the Role and RoleBinding in each namespace with referenced Secrets.
@@ -168,7 +169,7 @@ impl State {
     fn is_affected_by(&self, entry: &(Key, Change)) -> bool {
         let (key, change) = entry;
         let addresses = |node: &Option<ObjectRef>| {
-            node.as_ref().map(|node| (status::node_addresses(node), front_service::internal_ips(node)))
+            node.as_ref().map(|node| (status::node_addresses(node), front_service::NodeState::of(node)))
         };
         match key.resource() {
             resource if NODE.is(resource) => addresses(&change.before) != addresses(&change.after),
@@ -209,12 +210,13 @@ impl State {
             if self.neighbours.load_balancer == LoadBalancer::BuiltIn {
                 wanted.address = front_service::Address::None;
             }
-            match snap.object(&front_service::key()).filter(|stored| !front_service::is_own(stored)) {
-                Some(_) => warnings.push(wanted.class.warning("Conflict", front_service::NAME_IS_TAKEN)),
-                None => _ = services.insert(front_service::key(), front_service::service(&wanted)),
+            if snap.object(&front_service::key()).is_none_or(is_front_service) {
+                services.extend(front_service::plan(snap, &wanted).map(|service| (front_service::key(), service)));
+                let slices = front_service::outdated_slices(snap, &wanted.open_ports);
+                writes.extend(slices.into_iter().map(|slice| Write::Apply(ENDPOINT_SLICE.clone(), slice)));
+            } else {
+                warnings.push(wanted.class.warning("Conflict", front_service::NAME_IS_TAKEN));
             }
-            let slices = front_service::outdated_slices(snap);
-            writes.extend(slices.into_iter().map(|slice| Write::Apply(ENDPOINT_SLICE.clone(), slice)));
         }
         writes.extend(address_services(snap, services));
         writes.extend(self.statuses(snap, statuses));

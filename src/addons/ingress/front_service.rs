@@ -14,8 +14,8 @@ use skiff_base::hex::hex;
 use skiff_client::Snapshot;
 use skiff_object::kind::{ENDPOINT_SLICE, SERVICE};
 use skiff_object::tree::json;
-use skiff_object::view::ingress::{ADDRESS_LABEL, OPTIONAL, SERVICE_NAME, SERVICE_NAMESPACE};
-use skiff_object::view::servicelb::{self, DEFAULT_POOL, SERVICE_LABEL};
+use skiff_object::view::ingress::{ADDRESS_LABEL, NODE_HEALTH, OPTIONAL, SERVICE_NAME, SERVICE_NAMESPACE};
+use skiff_object::view::servicelb::{self, SERVICE_LABEL};
 use skiff_object::view::{Node, Service};
 use skiff_object::{Key, ObjectRef, StringMap, Tree, TreePath};
 
@@ -28,6 +28,8 @@ const METALLB_PREFIXES: [&str; 2] = ["metallb.io", "metallb.universe.tf"];
 pub struct Wanted {
     pub class: Source,
     pub ports: BTreeSet<u16>,
+    /// Routes use these of the ports. Another program may have the others.
+    pub open_ports: BTreeSet<u16>,
     pub address: Address,
 }
 
@@ -37,22 +39,67 @@ pub enum Address {
     None,
     /// The cluster may have no load balancer at all, and the user has not asked for an address.
     Optional,
-    Requested {
-        pool: String,
-        ips: Vec<IpAddr>,
-    },
+    Requested(AddressRequest),
+    /// A typing mistake must not cost the address that the Service has.
+    Unreadable,
+}
+
+/// At least one of the two is given.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AddressRequest {
+    pub pool: Option<String>,
+    pub ips: Vec<IpAddr>,
+}
+
+/// This is all of a node that the endpoints depend on.
+#[derive(PartialEq)]
+pub struct NodeState {
+    ips: Vec<IpAddr>,
+    is_ready: bool,
+    closed_ports: Vec<u16>,
+}
+
+impl NodeState {
+    pub fn of(object: &ObjectRef) -> Self {
+        let node = object.view::<Node>();
+        let internal = node.status.addresses.iter().filter(|address| address.kind == "InternalIP");
+        let ips = internal.filter_map(|address| address.address.parse().ok()).filter(can_be_endpoint).collect();
+
+        // The annotation is missing while the node has no problem.
+        let health = object.meta().annotation(NODE_HEALTH).and_then(|text| serde_json::from_str::<Tree>(text).ok());
+        let listed = health.iter().flat_map(|health| health.items("closedPorts"));
+        let closed_ports = listed.filter_map(|port| port.as_i64()?.try_into().ok()).collect();
+        Self { ips, is_ready: node.is_ready(), closed_ports }
+    }
 }
 
 pub fn key() -> Key {
     SERVICE.key(SERVICE_NAMESPACE, SERVICE_NAME)
 }
 
-/// A Service of a user may have the same name.
-pub fn is_own(service: &ObjectRef) -> bool {
-    service.meta().label(ADDRESS_LABEL).is_some() && *service.key() == key()
+/// Returns the Service as it should be, or `None` if the stored one has to be deleted first.
+pub fn plan(snap: &Snapshot, wanted: &Wanted) -> Option<Tree> {
+    let stored = snap.object(&key());
+    if let Some(stored) = stored.filter(|_| wanted.address == Address::Unreadable) {
+        return Some(stored.tree());
+    }
+
+    let mut service = service(wanted);
+    let Ok(ip) = service.text("spec.loadBalancerIP").parse::<IpAddr>() else { return Some(service) };
+    let family = family_of(ip);
+    // The API would refuse a family that the cluster lacks. The load balancer then says why it gives no address.
+    if !snap.range("nodes/").flat_map(|node| NodeState::of(node).ips).any(|ip| family_of(ip) == family) {
+        return Some(service);
+    }
+
+    // The first family of a Service cannot change.
+    service.set("spec.ipFamilies", json!([family]));
+    let has_family =
+        |stored: &ObjectRef| stored.view::<Service>().spec.ip_families.first().is_none_or(|it| it == family);
+    stored.is_none_or(has_family).then_some(service)
 }
 
-pub fn service(Wanted { class, ports, address }: &Wanted) -> Tree {
+pub fn service(Wanted { class, ports, address, .. }: &Wanted) -> Tree {
     let mut annotations = StringMap::default();
     annotations.insert(DIGEST_ANNOTATION, hex(&fingerprint([format!("{ports:?}{address:?}")])));
 
@@ -63,20 +110,20 @@ pub fn service(Wanted { class, ports, address }: &Wanted) -> Tree {
         "ipFamilyPolicy": "PreferDualStack",
         "ports": tcp_ports(ports),
     });
-    if *address != Address::None {
+    if matches!(address, Address::Optional | Address::Requested(_)) {
         spec.set("type", "LoadBalancer");
         spec.set("externalTrafficPolicy", "Local");
         spec.set("allocateLoadBalancerNodePorts", false);
     }
 
-    if let Address::Requested { pool, ips } = address {
+    if let Address::Requested(AddressRequest { pool, ips }) = address {
         // All load balancers understand this field. MetalLB refuses it for a Service of two families.
         if let [ip] = ips[..] {
             spec.set("loadBalancerIP", ip.to_string());
             spec.set("ipFamilyPolicy", "SingleStack");
         }
         for prefix in METALLB_PREFIXES {
-            if pool != DEFAULT_POOL {
+            if let Some(pool) = pool {
                 annotations.insert(format!("{prefix}/address-pool"), pool.as_str());
             }
             if ips.len() > 1 {
@@ -86,9 +133,9 @@ pub fn service(Wanted { class, ports, address }: &Wanted) -> Tree {
     }
 
     let label = match address {
-        Address::None => "none",
+        Address::None | Address::Unreadable => "none",
         Address::Optional => OPTIONAL,
-        Address::Requested { .. } => "requested",
+        Address::Requested(_) => "requested",
     };
     let metadata = json!({
         "namespace": SERVICE_NAMESPACE,
@@ -101,8 +148,8 @@ pub fn service(Wanted { class, ports, address }: &Wanted) -> Tree {
 }
 
 /// Returns the EndpointSlices of the stored Service that are missing or out of date.
-pub fn outdated_slices(snap: &Snapshot) -> Vec<Tree> {
-    let Some(stored) = snap.object(&key()).filter(|service| is_own(service)) else { return Vec::new() };
+pub fn outdated_slices(snap: &Snapshot, open_ports: &BTreeSet<u16>) -> Vec<Tree> {
+    let Some(stored) = snap.object(&key()) else { return Vec::new() };
     let is_outdated = |wanted: &Tree| {
         let key = ENDPOINT_SLICE.key(SERVICE_NAMESPACE, wanted.text("metadata.name"));
         let fields = ["endpoints", "ports", "metadata.ownerReferences"];
@@ -111,29 +158,41 @@ pub fn outdated_slices(snap: &Snapshot) -> Vec<Tree> {
     };
 
     let families = &stored.view::<Service>().spec.ip_families;
-    families.iter().map(|family| slice(snap, stored, family)).filter(is_outdated).collect()
+    families.iter().map(|family| slice(snap, stored, family, open_ports)).filter(is_outdated).collect()
 }
 
-pub fn internal_ips(node: &ObjectRef) -> Vec<IpAddr> {
-    let node = node.view::<Node>();
-    let internal = node.status.addresses.iter().filter(|address| address.kind == "InternalIP");
-    internal.filter_map(|address| address.address.parse().ok()).collect()
-}
-
-/// Every node counts as ready. Only the node itself uses its endpoint, and it should go on without its servers.
-fn slice(snap: &Snapshot, service: &ObjectRef, family: &str) -> Tree {
+fn slice(snap: &Snapshot, service: &ObjectRef, family: &str, ports: &BTreeSet<u16>) -> Tree {
     let endpoint = |node: &ObjectRef| {
-        let ip = internal_ips(node).into_iter().find(|ip| ip.is_ipv6() == (family == "IPv6"))?;
-        Some(json!({"addresses": [ip.to_string()], "nodeName": node.key().name(), "conditions": {"ready": true}}))
+        let NodeState { ips, is_ready, closed_ports } = NodeState::of(node);
+        // The Service would lead to the program that has the port, past all guards.
+        if closed_ports.iter().any(|port| ports.contains(port)) {
+            return None;
+        }
+        let ip = ips.into_iter().find(|ip| family_of(*ip) == family)?;
+        // A node that is cut off from its servers goes on using its own endpoint, since that still serves.
+        let conditions = json!({"ready": is_ready, "serving": true});
+        Some(json!({"addresses": [ip.to_string()], "nodeName": node.key().name(), "conditions": conditions}))
     };
     let endpoints: Vec<Tree> = snap.range("nodes/").filter_map(endpoint).take(ENDPOINTS_MAX).collect();
 
-    let ports = service.view::<Service>().spec.ports.iter().map(|port| port.port).collect();
     let metadata = json!({
         "namespace": SERVICE_NAMESPACE,
         "name": format!("{SERVICE_NAME}-{}", family.to_ascii_lowercase()),
         "labels": {SERVICE_LABEL: SERVICE_NAME, "endpointslice.kubernetes.io/managed-by": COMPONENT},
         "ownerReferences": [owner_reference(&Source { kind: &SERVICE, object: service.clone() })],
     });
-    json!({"metadata": metadata, "addressType": family, "ports": tcp_ports(&ports), "endpoints": endpoints})
+    json!({"metadata": metadata, "addressType": family, "ports": tcp_ports(ports), "endpoints": endpoints})
+}
+
+fn family_of(ip: IpAddr) -> &'static str {
+    if ip.is_ipv6() { "IPv6" } else { "IPv4" }
+}
+
+/// The API refuses a whole slice for one other address.
+fn can_be_endpoint(ip: &IpAddr) -> bool {
+    let is_link_local = match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    !(is_link_local || ip.is_loopback() || ip.is_unspecified() || ip.is_multicast())
 }

@@ -199,10 +199,16 @@ impl Setup {
             };
             let Translation { table, references, .. } = translate(inputs, &mut moved_memo);
             let users = table.ports.keys().filter_map(|(port, _)| Some((*port, table.user_of(*port)?.clone())));
-            (users.collect::<BTreeMap<_, _>>(), feed::entries(inputs, &references), references, moved_memo)
+            (
+                users.collect::<BTreeMap<_, _>>(),
+                table.spare_port,
+                feed::entries(inputs, &references),
+                references,
+                moved_memo,
+            )
         });
-        let (port_users, entries, references);
-        (port_users, entries, references, *memo) = translating.await;
+        let (mut port_users, spare_port, entries, references);
+        (port_users, spare_port, entries, references, *memo) = translating.await;
 
         if !self.has_full_cache {
             let refusal = secrets.watch(&references.secrets).err();
@@ -214,6 +220,7 @@ impl Setup {
 
         let at = |port: &u16| Endpoint { protocol: Protocol::Tcp, address: (Ipv6Addr::UNSPECIFIED, *port).into() };
         let endpoints = port_users.keys().map(at).collect();
+        port_users.retain(|port, _| Some(*port) != spare_port);
         owner.port_users.store(Arc::new(port_users));
         (Desired { endpoints, entries }, references)
     }

@@ -84,19 +84,21 @@ impl ProxyOwner {
 impl Owner for ProxyOwner {
     fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error) {
         let port = endpoint.address.port();
-        if let Some(source) = self.port_users.load().get(&port) {
+        let users = self.port_users.load();
+        if let Some(source) = users.get(&port) {
             self.reporter.warn(source, PORT_UNAVAILABLE, format!("cannot listen on port {port}: {error}; {ADVICE}"));
         }
 
         self.failed_ports.send_modify(|failed| {
             failed.insert(port, Instant::now());
-            failed.retain(|_, at| at.elapsed() < FAILURE_LIFETIME);
+            failed.retain(|port, at| users.contains_key(port) && at.elapsed() < FAILURE_LIFETIME);
         });
 
         let Some(problems) = &self.problems else { return };
         let failed = self.failed_ports.borrow().clone();
         let ports: Vec<String> = failed.keys().copied().take(PORTS_NAMED_MAX).map(cannot_listen_on).collect();
-        problems.set(UNUSABLE_PORT, Some(format!("{} `ss -lntp` shows what has it: {ADVICE}", ports.join(" "))));
+        let message = format!("{} `ss -lntp` shows what has it: {ADVICE}", ports.join(" "));
+        problems.set(UNUSABLE_PORT, (!ports.is_empty()).then_some(message));
     }
 
     fn listens_everywhere(&self) {

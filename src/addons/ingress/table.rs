@@ -29,6 +29,8 @@ pub struct Table {
     pub settings: Settings,
     /// The ports to listen on.
     pub ports: BTreeMap<(u16, Frontend), Port>,
+    /// No route needs this port, so it is no problem if another program has it.
+    pub spare_port: Option<u16>,
     /// The addresses that belong to one Gateway or IngressClass each.
     pub addresses: BTreeMap<IpAddr, Frontend>,
     /// Routes of Ingresses, which are the same for HTTP and HTTPS.

@@ -12,7 +12,7 @@ use skiff_diagnosis::Diagnosis;
 use skiff_object::Timestamp;
 use skiff_object::view::Node;
 
-pub const NODE_HEALTH: &str = "node.skiff.io/health";
+pub use skiff_object::view::ingress::NODE_HEALTH;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {

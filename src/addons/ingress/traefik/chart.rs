@@ -76,6 +76,8 @@ pub struct Chart {
     pub source_ranges: Option<Vec<IpNet>>,
     /// Traefik has no port outside the cluster, as behind a tunnel.
     pub is_internal: bool,
+    /// Traefik's Service would get no address from the cluster's usual load balancer.
+    pub has_no_balancer: bool,
     /// Ingresses may name this class in place of `traefik`.
     pub ingress_class: Option<String>,
     /// Custom resources have to name this class.
@@ -97,6 +99,8 @@ pub struct Chart {
 pub struct EntryPoint {
     /// `None` leaves `web` and `websecure` at their usual ports. Another entry point is then not exposed.
     pub port: Option<u16>,
+    /// The port is a host port, which Traefik's Service would not have.
+    pub is_only_on_host: bool,
     pub is_tls: bool,
     /// Routes that name no entry point get only those with this mark, if any has it.
     pub is_default: bool,
@@ -158,6 +162,9 @@ impl Chart {
         let uses_host =
             is_on_host || has("service.externalips") || (has("ports.web.hostport") && has("ports.websecure.hostport"));
         self.is_internal = (!has_service || kind.as_deref() == Some("ClusterIP")) && !uses_host;
+
+        let has_class = has("service.loadbalancerclass") || has("service.spec.loadbalancerclass");
+        self.has_no_balancer = !has_service || has_class || kind.is_some_and(|kind| kind != "LoadBalancer");
     }
 
     fn read_providers(&mut self, values: &mut Values) {
@@ -245,6 +252,7 @@ impl Keys<'_> {
 
         let mut entry_point = EntryPoint {
             port: of_host.or(of_service),
+            is_only_on_host: !is_exposed && of_host.is_some(),
             is_tls: is_tls.contains(&Some(true)),
             is_default: self.flag("asdefault").unwrap_or(false),
             redirect: self.redirection(),

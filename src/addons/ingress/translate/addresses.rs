@@ -6,15 +6,16 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::super::COMPONENT;
 use super::super::rule::Source;
 use super::super::table::Frontend;
 use super::super::trust::fingerprint;
-use super::super::{COMPONENT, front_service};
 use super::{Problem, Translator};
 use skiff_base::hex::hex;
 use skiff_object::kind::{INGRESS, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::gateway::GatewaySpec;
+use skiff_object::view::ingress::is_front_service;
 use skiff_object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
 use skiff_object::view::{Ingress, Service, condition};
 use skiff_object::{Key, ObjectRef, StringMap, Tree, TreePath};
@@ -41,7 +42,7 @@ pub fn is_load_balancer(service: &ObjectRef) -> bool {
 }
 
 pub fn is_generated(service: &ObjectRef) -> bool {
-    service.meta().label(PROXY_LABEL) == Some(COMPONENT) || front_service::is_own(service)
+    service.meta().label(PROXY_LABEL) == Some(COMPONENT) || is_front_service(service)
 }
 
 pub fn is_current(stored: &ObjectRef, wanted: &Tree) -> bool {
@@ -92,7 +93,7 @@ impl Translator<'_> {
         let Some(published) = self.inputs.addresses.filter(|_| !self.out.table.ports.is_empty()) else { return };
         for service in self.inputs.services.list::<Service>("") {
             let is_on_nodes = servicelb::addresses(&service).iter().any(|address| published.contains(address));
-            if !is_on_nodes || front_service::is_own(service.object()) {
+            if !is_on_nodes || is_front_service(service.object()) {
                 continue;
             }
             let winner = Source { kind: &SERVICE, object: service.object().clone() };

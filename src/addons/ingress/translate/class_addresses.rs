@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use super::addresses::{Request, assigned, is_load_balancer, service};
 use super::{Problem, Translator};
-use crate::front_service::{self, Address};
+use crate::front_service::{self, Address, AddressRequest};
 use crate::rule::Source;
 use crate::settings::list;
 use crate::table::Frontend;
@@ -18,6 +18,7 @@ use crate::{CLASS, CONTROLLER};
 use skiff_base::hex::hex;
 use skiff_object::Key;
 use skiff_object::kind::{INGRESS_CLASS, SERVICE};
+use skiff_object::view::ingress::is_front_service;
 use skiff_object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
 use skiff_object::view::{IngressClass, Service};
 
@@ -36,7 +37,7 @@ struct Class {
     frontend: Frontend,
     service: Key,
     /// It is `None` if the annotations are invalid, or if another load balancer gives the addresses.
-    request: Option<(String, Vec<IpAddr>)>,
+    request: Option<AddressRequest>,
     addresses: Result<Vec<IpAddr>, Problem>,
 }
 
@@ -55,7 +56,7 @@ impl Translator<'_> {
             self.out.references.services.insert(service.clone());
             let stored = self.inputs.services.get::<Service>(&service);
             let addresses =
-                request.clone().and_then(|(_, requested)| assigned(service.name(), stored.as_deref(), requested));
+                request.clone().and_then(|request| assigned(service.name(), stored.as_deref(), request.ips));
 
             let frontend = if name == CLASS { Frontend::Shared } else { Frontend::Class(index) };
             match &addresses {
@@ -78,7 +79,7 @@ impl Translator<'_> {
         }
         let service = front_service::key();
         self.out.references.services.insert(service.clone());
-        let stored = self.inputs.services.object(&service).filter(|stored| front_service::is_own(stored));
+        let stored = self.inputs.services.object(&service).filter(|stored| is_front_service(stored));
         let Some(stored) = stored.filter(|stored| is_load_balancer(stored)) else { return false };
 
         let assigned = servicelb::addresses(&stored.view::<Service>());
@@ -99,7 +100,7 @@ impl Translator<'_> {
     }
 
     /// Returns the pool and the addresses that a class asks for, or `None` if it shares the addresses of the nodes.
-    fn address_request(&self, class: &Source) -> Option<Result<(String, Vec<IpAddr>), Problem>> {
+    fn address_request(&self, class: &Source) -> Option<Result<AddressRequest, Problem>> {
         let meta = class.object.meta();
         let parsed = list(meta.annotation(IPS_ANNOTATION).unwrap_or_default()).map(str::parse).collect();
         let Ok::<Vec<IpAddr>, _>(mut requested) = parsed else {
@@ -115,8 +116,8 @@ impl Translator<'_> {
             requested.extend(chart.addresses.iter().filter(|address| !of_nodes.contains(address)));
         }
         let pool = pool.filter(|pool| !pool.eq_ignore_ascii_case(NODES_POOL));
-        let pool = pool.or((!requested.is_empty()).then_some(DEFAULT_POOL))?;
-        Some(Ok((pool.to_owned(), requested)))
+        let request = AddressRequest { pool: pool.map(str::to_owned), ips: requested };
+        (request.pool.is_some() || !request.ips.is_empty()).then_some(Ok(request))
     }
 
     pub(super) fn join_class(&mut self, route: &Source, name: &str) {
@@ -146,8 +147,9 @@ impl Translator<'_> {
     pub(super) fn reserve_class_addresses(&mut self) {
         self.out.front_service = self.inputs.addresses.and_then(|_| self.wanted_front_service());
         for class in self.classes.by_name.values().filter(|_| self.inputs.addresses.is_some()) {
-            let Some((pool, addresses)) = &class.request else { continue };
-            let ports = self.ports_at(class.frontend);
+            let Some(AddressRequest { pool, ips: addresses }) = &class.request else { continue };
+            let pool = pool.as_deref().unwrap_or(DEFAULT_POOL);
+            let ports = self.with_usual_ports(self.open_ports(class.frontend));
             let request =
                 Request { pool, addresses, ports, labels: Default::default(), annotations: Default::default() };
             self.out.services.insert(class.service.clone(), service(&class.service, &class.source, request));
@@ -160,22 +162,33 @@ impl Translator<'_> {
         let object = self.inputs.routes.object(&INGRESS_CLASS.key("", CLASS))?.clone();
         let class = Source { kind: &INGRESS_CLASS, object };
         let state = &self.routers.state;
-        let has_begun = self.out.table.ports.keys().any(|(_, frontend)| *frontend == Frontend::Shared)
-            || self.inputs.services.object(&front_service::key()).is_some();
-        let wants_nodes = class.object.meta().annotation(POOL_ANNOTATION).is_some();
+        let mut open_ports = self.open_ports(Frontend::Shared);
+        let has_begun = !open_ports.is_empty() || self.inputs.services.object(&front_service::key()).is_some();
+        let is_annotated =
+            [POOL_ANNOTATION, IPS_ANNOTATION].iter().any(|key| class.object.meta().annotation(key).is_some());
 
         let address = match self.address_request(&class) {
-            Some(Ok((pool, ips))) => Address::Requested { pool, ips },
+            Some(Err(_)) => Address::Unreadable,
+            Some(Ok(request)) if is_annotated || !state.chart.has_no_balancer => Address::Requested(request),
             _ if !(state.has_k3s_defaults && state.serves_resources && has_begun) => return None,
-            None if !wants_nodes && !state.chart.is_internal => Address::Optional,
-            _ => Address::None,
+            _ if is_annotated || state.chart.has_no_balancer => Address::None,
+            _ => Address::Optional,
         };
-        Some(front_service::Wanted { class, ports: self.ports_at(Frontend::Shared), address })
+
+        let unexposed = state.chart.entry_points.values().filter(|entry_point| entry_point.is_only_on_host);
+        for port in unexposed.filter_map(|entry_point| entry_point.port) {
+            open_ports.remove(&port);
+        }
+        Some(front_service::Wanted { class, ports: self.with_usual_ports(open_ports.clone()), open_ports, address })
     }
 
-    fn ports_at(&self, frontend: Frontend) -> BTreeSet<u16> {
-        let table = &self.out.table;
-        let open = table.ports.keys().filter(|(_, at)| *at == frontend).map(|(port, _)| *port);
-        open.chain([table.settings.http_port, table.settings.https_port]).collect()
+    fn open_ports(&self, frontend: Frontend) -> BTreeSet<u16> {
+        self.out.table.ports.keys().filter(|(_, at)| *at == frontend).map(|(port, _)| *port).collect()
+    }
+
+    fn with_usual_ports(&self, mut ports: BTreeSet<u16>) -> BTreeSet<u16> {
+        let settings = &self.out.table.settings;
+        ports.extend([settings.http_port, settings.https_port]);
+        ports
     }
 }

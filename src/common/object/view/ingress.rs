@@ -1,4 +1,6 @@
-//! The names by which admission, DNS and diagnosis know the objects of the built-in ingress.
+//! The names by which other components know the objects of the built-in ingress.
+
+use crate::ObjectRef;
 
 /// Name of the packaged IngressClass and GatewayClass.
 pub const CLASS: &str = "skiff";
@@ -16,3 +18,17 @@ pub const SERVICE_NAME: &str = "skiff-ingress";
 pub const ADDRESS_LABEL: &str = "ingress.skiff.io/address";
 /// This value of the label says that nobody has asked for the address. The cluster may have no load balancer at all.
 pub const OPTIONAL: &str = "optional";
+
+/// A node publishes its problems in this annotation, with the ports that its ingress cannot open.
+pub const NODE_HEALTH: &str = "node.skiff.io/health";
+
+/// A Service of a user may have the same name.
+pub fn is_front_service(service: &ObjectRef) -> bool {
+    let key = service.key();
+    (key.namespace(), key.name()) == (SERVICE_NAMESPACE, SERVICE_NAME) && service.meta().label(ADDRESS_LABEL).is_some()
+}
+
+/// Returns the Service that answers in DNS for one that does not exist. Tunnels know the ingress of k3s as `traefik`.
+pub fn stand_in_for(namespace: &str, name: &str) -> Option<&'static str> {
+    ((namespace, name) == (SERVICE_NAMESPACE, "traefik")).then_some(SERVICE_NAME)
+}

@@ -223,10 +223,8 @@ impl Zone {
     }
 }
 
-/// Tunnels that were set up for k3s know its ingress as `traefik`.
 fn find_service(snap: &Snapshot, namespace: &str, name: &str) -> Option<ObjectView<Service>> {
-    let is_ingress_of_k3s = (namespace, name) == (ingress::SERVICE_NAMESPACE, "traefik");
-    snap.find(namespace, name).or_else(|| snap.find(namespace, is_ingress_of_k3s.then_some(ingress::SERVICE_NAME)?))
+    snap.find(namespace, name).or_else(|| snap.find(namespace, ingress::stand_in_for(namespace, name)?))
 }
 
 /// One address and port behind a Service's name.

@@ -15,7 +15,7 @@ use skiff_client::quarantine;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::Key;
 use skiff_object::kind::{ENDPOINT_SLICE, SERVICE};
-use skiff_object::view::{self, EndpointHints, EndpointSlice, Named, Pod, Service, servicelb};
+use skiff_object::view::{self, EndpointHints, EndpointSlice, Named, Pod, Service, ingress, servicelb};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// Services and slices with this label belong to another proxy.
@@ -172,8 +172,12 @@ fn service_port(
     let protocol = Protocol::parse(&port.protocol)?;
     let candidates = candidates(slices, &port.name, protocol);
 
-    let cluster = nearest(&candidates, &node.name, &location.zone).unwrap_or_else(|| choose(candidates.iter()));
     let local = choose(candidates.iter().filter(|candidate| candidate.node == node.name));
+    // The ingress of another node would see this node in place of the pod, and its guards would take it for the LAN.
+    let cluster = match ingress::is_front_service(service.object()) {
+        true => local.clone(),
+        false => nearest(&candidates, &node.name, &location.zone).unwrap_or_else(|| choose(candidates.iter())),
+    };
     // A pod of an unreachable autonomous node is serving for good, also if the node is dead.
     let keeps_flows = |it: &&Candidate| {
         let is_chosen = || cluster.contains(&it.endpoint) || local.contains(&it.endpoint);

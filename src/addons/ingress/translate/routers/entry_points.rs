@@ -124,9 +124,14 @@ impl Translator<'_> {
 
     /// Traefik answers 404 in HTTPS also where all routes are for `web`. Every route has a better claim to the port.
     pub fn open_websecure(&mut self) {
-        let https_port = self.out.table.settings.https_port;
+        if self.routers.state.chart.entry_points.get(WEBSECURE).is_some_and(|it| it.closed_by.is_some()) {
+            return;
+        }
+        let table = &mut self.out.table;
+        let https_port = table.settings.https_port;
+        table.spare_port = table.user_of(https_port).is_none().then_some(https_port);
         for (frontend, source) in std::mem::take(&mut self.routers.first_routes) {
-            self.out.table.open((https_port, frontend), PortProtocol::Tls, &source);
+            table.open((https_port, frontend), PortProtocol::Tls, &source);
         }
     }
 
