@@ -108,13 +108,11 @@ fn has(list: &[String], wanted: &str) -> bool {
 
 /// `mine` is `*`, `RESOURCE`, `RESOURCE/SUB` or `*/SUB`.
 fn resource_covers(mine: &str, resource: &str, sub: &str) -> bool {
-    if mine == "*" {
+    // An access review may name `pods/status` as its resource, with no subresource. prometheus-operator does so.
+    if mine == "*" || sub.is_empty() && mine == resource {
         return true;
     }
-    match mine.split_once('/') {
-        None => sub.is_empty() && mine == resource,
-        Some((of, mine)) => !sub.is_empty() && mine == sub && (of == "*" || of == resource),
-    }
+    mine.split_once('/').is_some_and(|(of, mine)| !sub.is_empty() && mine == sub && (of == "*" || of == resource))
 }
 
 /// `mine` is a path, or a prefix followed by `*`.

@@ -120,6 +120,26 @@ fn wildcards_names_and_paths_match_as_written() {
 }
 
 #[test]
+fn a_review_may_name_the_subresource_in_the_resource() {
+    let policy = "
+        role operator
+          update  core  pods/status,services,*/scale
+        bind operator group ops
+    ";
+    let authz = Authz::new(TestObjects::with(policy), &Metrics::new(0));
+    let user = User::named("eve", &["ops"]);
+
+    // Upstream matches `*/scale` only against the field `subresource`.
+    for (resource, allowed) in
+        [("pods/status", true), ("pods", false), ("pods/exec", false), ("services/proxy", false), ("pods/scale", false)]
+    {
+        let at = ResourceRef { resource, ..ResourceRef::default() };
+        let decision = authz.decide(&AuthorizationAttributes::resource(&user, "update", at));
+        assert_eq!(matches!(decision, Decision::Allowed(_)), allowed, "{resource}");
+    }
+}
+
+#[test]
 fn only_system_masters_bypass_rbac() {
     let master = User::named("admin", &[MASTERS]);
     assert_eq!(decision("", &master, "delete", "::nodes:n"), "");
