@@ -18,7 +18,9 @@ use crate::shared::status::sparse;
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
 use skiff_object::kind::{CONTROLLER_REVISION, DAEMON_SET, NODE, POD};
 use skiff_object::tree::{from_tree, json};
-use skiff_object::view::{ControllerRevision, DaemonSet, Node, Pod, PodSpec, node_matches, untolerated};
+use skiff_object::view::{
+    ControllerRevision, DaemonSet, FENCED_VALUE, Node, OUT_OF_SERVICE_TAINT, Pod, PodSpec, node_matches, untolerated,
+};
 use skiff_object::{Key, Tree, TreePath};
 
 use rollout::Rollout;
@@ -119,7 +121,10 @@ impl Changes<'_> {
     fn write(&self, rollout: &Rollout, plan: &mut Plan) {
         let set = rollout.set;
         for node in self.create_on.iter().take(BURST_MAX.min(burst::per_plan(set))) {
-            let pod = daemon(set, rollout.template, rollout.hash, node);
+            let mut pod = daemon(set, rollout.template, rollout.hash, node);
+            if rollout.snap.find::<Node>("", node).is_some_and(|node| is_fenced(&node)) {
+                tolerate_fence(&mut pod);
+            }
             plan.create_with_events(&POD, pod, StepEvents::pod_created(set));
         }
 
@@ -156,6 +161,19 @@ fn with_tolerations(mut template: Tree) -> Tree {
     template
 }
 
+fn is_fenced(node: &Node) -> bool {
+    node.spec.taints.iter().any(|taint| taint.key == OUT_OF_SERVICE_TAINT && taint.value == FENCED_VALUE)
+}
+
+/// A node stays fenced until it has unmounted the volumes of its former pods, for which it needs the daemon of their CSI driver.
+fn tolerate_fence(pod: &mut Tree) {
+    if let Some(Tree::Array(list)) = pod.at_mut("spec.tolerations") {
+        list.push(
+            json!({"key": OUT_OF_SERVICE_TAINT, "operator": "Equal", "value": FENCED_VALUE, "effect": "NoSchedule"}),
+        );
+    }
+}
+
 /// All nodes with their daemon pods.
 struct Nodes {
     nodes: Vec<NodeState>,
@@ -174,6 +192,8 @@ struct NodeState {
 
 impl Nodes {
     fn of(snap: &Snapshot, template: &Tree, pods: &[ObjectView<Pod>]) -> Self {
+        let mut template = template.clone();
+        tolerate_fence(&mut template);
         let spec: PodSpec = template.get("spec").and_then(|spec| from_tree(spec).ok()).unwrap_or_default();
         let mut by_node: BTreeMap<String, Vec<ObjectView<Pod>>> = BTreeMap::new();
 
@@ -397,6 +417,18 @@ mod tests {
     fn pods_are_deleted_even_if_others_are_refused() {
         let steps = testing::outline(&CONTROLLER, "ds d\n node n1\n node n2\n pod a owner=d node=n2 phase=Failed");
         assert!(steps.join(", ").contains("create pod/d-*, resume, delete pod/a"), "{steps:?}");
+    }
+
+    #[test]
+    fn a_fenced_node_gets_its_daemon_but_a_node_that_is_declared_off_does_not() {
+        let created = |value: &str| {
+            let taint = format!(r#"{{"key":"{OUT_OF_SERVICE_TAINT}","value":"{value}","effect":"NoSchedule"}}"#);
+            testing::created(testing::first_plan(&CONTROLLER, &format!("ds d\n node n1 spec.taints=[{taint}]")), &POD)
+        };
+        assert!(created("nodeshutdown").is_empty());
+
+        let pods = created(FENCED_VALUE);
+        assert!(pods[0].items("spec.tolerations").iter().any(|toleration| toleration.text("value") == FENCED_VALUE));
     }
 
     #[test]
