@@ -41,7 +41,7 @@ pub fn selects_nothing(reader: &Reader<'_>, namespace: &str, selector: &LabelSel
     })
 }
 
-/// The first object that has each wanted label, with a slip in its key or its value.
+/// The first object that has each wanted label, with a slip in its key or its value, and that meets the expressions.
 pub fn nearly_selected<'a>(
     reader: &Reader<'_>,
     selector: &LabelSelector,
@@ -49,7 +49,9 @@ pub fn nearly_selected<'a>(
 ) -> Option<&'a ObjectRef> {
     all.iter().find(|object| {
         let labels = &object.meta().labels;
-        reader.may_match(selector, labels.len() * COMPARISON_WORK) && is_misspelled(&selector.match_labels, labels)
+        reader.may_match(selector, labels.len() * COMPARISON_WORK)
+            && is_misspelled(&selector.match_labels, labels)
+            && selector.match_expressions.iter().all(|requirement| requirement.matches(labels))
     })
 }
 

@@ -116,6 +116,9 @@ fn a_peer_that_is_nobody_is_a_problem_only_if_somebody_nearly_matches() {
     check(&[labelled(server("p")), from_pods("frontend")], "");
     check(&[labelled(server("p")), from_pods("prometheus")], "");
     check(&[labelled(server("p")), from_pods("front-end")], "PolicyPeerMissing n");
+    let of_jobs =
+        json!({"matchLabels": {"app": "frontend"}, "matchExpressions": [{"key": "job", "operator": "Exists"}]});
+    check(&[labelled(server("p")), from(json!({"podSelector": of_jobs}))], "");
     check(&[moved(&labelled(server("p")), &POD, "b"), from_pods("frontend")], "PolicyPeerMissing n");
 
     let namespace = object(&NAMESPACE, "b", json!({"metadata": {"labels": {"kubernetes.io/metadata.name": "b"}}}));
