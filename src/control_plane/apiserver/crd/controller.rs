@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::DEFINITIONS;
 use super::names::UsedNames;
 use super::status::{FINALIZER, has_finalizer, is_true, set_condition, settle_names};
+use crate::leader_forwarder::is_not_leader;
 use crate::pipeline::resolved_request::ResolvedRequest;
 use crate::pipeline::{Api, metadata};
 use skiff_object::tree::{Tree, TreePath};
@@ -75,7 +76,8 @@ impl Definitions {
                 let mut is_unfinished = false;
                 if let Err(status) = self.reconcile(api, key, group, &mut is_unfinished).await {
                     is_unfinished = true;
-                    if !matches!(status.reason, Reason::Conflict | Reason::NotFound) {
+                    // Every server makes this pass, and the leader's write settles it for all.
+                    if !matches!(status.reason, Reason::Conflict | Reason::NotFound) && !is_not_leader(&status) {
                         tracing::warn!(definition = key.name(), %status, "cannot reconcile a CustomResourceDefinition");
                     }
                 }
