@@ -73,8 +73,7 @@ rules:
   verbs: [create, patch, delete]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
-  resourceNames: [skiff-ingress-ipv4, skiff-ingress-ipv6]
-  verbs: [create, patch]
+  verbs: [create, patch, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

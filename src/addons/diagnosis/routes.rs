@@ -148,8 +148,10 @@ pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
         return Some(problem);
     }
 
+    // The ingress has endpoints only for the ports that its routes need.
+    let of_endpoints = of_endpoints(reader, &whole(service, &tree)).filter(|_| !ingress::is_front_service(service));
     // That is somebody's decision, and a problem only for what sends to the Service.
-    of_endpoints(reader, &whole(service, &tree)).filter(|problem| problem.reason != SCALED_TO_ZERO).or_else(|| {
+    of_endpoints.filter(|problem| problem.reason != SCALED_TO_ZERO).or_else(|| {
         let waits = tree.text("spec.type") == "LoadBalancer" && tree.items("status.loadBalancer.ingress").is_empty();
         if !waits || reader.age_secs(service) < SLOW_GRACE_SECS {
             return None;

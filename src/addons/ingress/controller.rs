@@ -212,8 +212,9 @@ impl State {
             }
             if snap.object(&front_service::key()).is_none_or(is_front_service) {
                 services.extend(front_service::plan(snap, &wanted).map(|service| (front_service::key(), service)));
-                let slices = front_service::outdated_slices(snap, &wanted.open_ports);
-                writes.extend(slices.into_iter().map(|slice| Write::Apply(ENDPOINT_SLICE.clone(), slice)));
+                let (outdated, left_over) = front_service::plan_slices(snap, &wanted.open_ports);
+                writes.extend(outdated.into_iter().map(|slice| Write::Apply(ENDPOINT_SLICE.clone(), slice)));
+                writes.extend(left_over.into_iter().map(|key| Write::Delete(&ENDPOINT_SLICE, key)));
             } else {
                 warnings.push(wanted.class.warning("Conflict", front_service::NAME_IS_TAKEN));
             }

@@ -16,10 +16,11 @@ use skiff_object::kind::{ENDPOINT_SLICE, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::ingress::{ADDRESS_LABEL, NODE_HEALTH, OPTIONAL, SERVICE_NAME, SERVICE_NAMESPACE};
 use skiff_object::view::servicelb::{self, SERVICE_LABEL};
-use skiff_object::view::{Node, Service};
+use skiff_object::view::{Node, Service, ServiceCidr};
 use skiff_object::{Key, ObjectRef, StringMap, Tree, TreePath};
 
 pub const NAME_IS_TAKEN: &str = "the ingress needs the name of Service kube-system/skiff-ingress: rename that Service";
+const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 /// The limit of an EndpointSlice. Further nodes do not serve the Service.
 const ENDPOINTS_MAX: usize = 1000;
 /// MetalLB has renamed its annotations in 0.14.9.
@@ -88,7 +89,8 @@ pub fn plan(snap: &Snapshot, wanted: &Wanted) -> Option<Tree> {
     let Ok(ip) = service.text("spec.loadBalancerIP").parse::<IpAddr>() else { return Some(service) };
     let family = family_of(ip);
     // The API would refuse a family that the cluster lacks. The load balancer then says why it gives no address.
-    if !snap.range("nodes/").flat_map(|node| NodeState::of(node).ips).any(|ip| family_of(ip) == family) {
+    let ranges = snap.find::<ServiceCidr>("", ServiceCidr::DEFAULT_NAME).map(|ranges| ranges.networks());
+    if !ranges.iter().flatten().any(|range| family_of(range.addr()) == family) {
         return Some(service);
     }
 
@@ -147,25 +149,37 @@ pub fn service(Wanted { class, ports, address, .. }: &Wanted) -> Tree {
     json!({"metadata": metadata, "spec": spec})
 }
 
-/// Returns the EndpointSlices of the stored Service that are missing or out of date.
-pub fn outdated_slices(snap: &Snapshot, open_ports: &BTreeSet<u16>) -> Vec<Tree> {
-    let Some(stored) = snap.object(&key()) else { return Vec::new() };
-    let is_outdated = |wanted: &Tree| {
-        let key = ENDPOINT_SLICE.key(SERVICE_NAMESPACE, wanted.text("metadata.name"));
-        let fields = ["endpoints", "ports", "metadata.ownerReferences"];
-        let known = snap.object(&key).map(|known| known.tree());
-        known.is_none_or(|known| fields.iter().any(|field| known.items(field) != wanted.items(field)))
-    };
+/// Returns the EndpointSlices that are missing or out of date, and the keys of those that are left over.
+///
+/// Each port has its own slices, because a node may be unable to open only one of them.
+pub fn plan_slices(snap: &Snapshot, open_ports: &BTreeSet<u16>) -> (Vec<Tree>, Vec<Key>) {
+    let Some(stored) = snap.object(&key()) else { return Default::default() };
+    let all = snap.slices_of_service(SERVICE_NAMESPACE, SERVICE_NAME);
+    let own = all.iter().filter(|slice| slice.meta().label(MANAGER_LABEL) == Some(COMPONENT));
+    let mut left_over: BTreeSet<Key> = own.map(|slice| slice.key().clone()).collect();
 
-    let families = &stored.view::<Service>().spec.ip_families;
-    families.iter().map(|family| slice(snap, stored, family, open_ports)).filter(is_outdated).collect()
+    let mut outdated = Vec::new();
+    for family in &stored.view::<Service>().spec.ip_families {
+        for port in open_ports {
+            let wanted = slice(snap, stored, family, *port);
+            let key = ENDPOINT_SLICE.key(SERVICE_NAMESPACE, wanted.text("metadata.name"));
+            left_over.remove(&key);
+
+            let fields = ["endpoints", "ports", "metadata.ownerReferences"];
+            let known = snap.object(&key).map(|known| known.tree());
+            if known.is_none_or(|known| fields.iter().any(|field| known.items(field) != wanted.items(field))) {
+                outdated.push(wanted);
+            }
+        }
+    }
+    (outdated, Vec::from_iter(left_over))
 }
 
-fn slice(snap: &Snapshot, service: &ObjectRef, family: &str, ports: &BTreeSet<u16>) -> Tree {
+fn slice(snap: &Snapshot, service: &ObjectRef, family: &str, port: u16) -> Tree {
     let endpoint = |node: &ObjectRef| {
         let NodeState { ips, is_ready, closed_ports } = NodeState::of(node);
         // The Service would lead to the program that has the port, past all guards.
-        if closed_ports.iter().any(|port| ports.contains(port)) {
+        if closed_ports.contains(&port) {
             return None;
         }
         let ip = ips.into_iter().find(|ip| family_of(*ip) == family)?;
@@ -177,11 +191,11 @@ fn slice(snap: &Snapshot, service: &ObjectRef, family: &str, ports: &BTreeSet<u1
 
     let metadata = json!({
         "namespace": SERVICE_NAMESPACE,
-        "name": format!("{SERVICE_NAME}-{}", family.to_ascii_lowercase()),
-        "labels": {SERVICE_LABEL: SERVICE_NAME, "endpointslice.kubernetes.io/managed-by": COMPONENT},
+        "name": format!("{SERVICE_NAME}-{}-{port}", family.to_ascii_lowercase()),
+        "labels": {SERVICE_LABEL: SERVICE_NAME, MANAGER_LABEL: COMPONENT},
         "ownerReferences": [owner_reference(&Source { kind: &SERVICE, object: service.clone() })],
     });
-    json!({"metadata": metadata, "addressType": family, "ports": tcp_ports(ports), "endpoints": endpoints})
+    json!({"metadata": metadata, "addressType": family, "ports": tcp_ports(&[port].into()), "endpoints": endpoints})
 }
 
 fn family_of(ip: IpAddr) -> &'static str {

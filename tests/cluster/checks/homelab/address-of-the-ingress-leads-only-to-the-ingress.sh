@@ -15,4 +15,10 @@ is "port 443 of the address" '' "$(on 0 curl -s -m 2 $address:443)"
 
 k create ingress secure --rule 'secure.test/*=web:80,tls' >/dev/null
 within 60 'field node/n1 .metadata.annotations | grep closedPorts' || broken "the node does not report its port"; sleep 3
-is "the same, when a route needs the port" '' "$(on 0 curl -s -m 2 $address:443)"; tally
+is "the same, when a route needs the port" '' "$(on 0 curl -s -m 2 $address:443)"
+k -n kube-system delete helmchartconfig traefik >/dev/null
+is "port 80 meanwhile" yes "$(works "on 0 curl -sf -m 2 -H 'Host: web.test' $address")"
+
+k delete ingress secure >/dev/null
+slices() { field endpointslices '.items[*].metadata.name' -n kube-system -l kubernetes.io/service-name=skiff-ingress; }
+is "the slices without that route" yes "$(works '[ "$(slices)" = skiff-ingress-ipv4-80 ]')"; tally

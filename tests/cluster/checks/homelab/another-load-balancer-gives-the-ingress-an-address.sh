@@ -7,7 +7,7 @@ up 2 --disable servicelb; web default web
 own() { field "$@" -n kube-system; }
 at() { on 0 curl -s -m 2 -o /dev/null -w '%{http_code}' -H "Host: $1" $address; }
 published() { field ingress/web '.status.loadBalancer.ingress[*].ip'; }
-endpoints() { own endpointslice/skiff-ingress-ipv4 '.endpoints[*].nodeName'; }
+endpoints() { own endpointslice/skiff-ingress-ipv4-80 '.endpoints[*].nodeName'; }
 guard() {   # guard HOST CLIENT
   apply <<<"{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: $1}, spec: {ipAllowList: {sourceRange: [$2]}}}"
   k create ingress "$1" --rule "$1/*=web:80" --annotation "traefik.ingress.kubernetes.io/router.middlewares=default-$1@kubernetescrd" >/dev/null
