@@ -47,7 +47,8 @@ async fn list(client: &Client, kinds: Vec<&Kind>) -> Result<Vec<ObjectRef>> {
     for kind in kinds {
         match client.list(kind, "", Options::default()).await {
             Ok(list) => objects.extend(list.items),
-            Err(status) if status.is(Reason::NotFound) => (),
+            // For a group that it lacks, a server answers in plain text, which has no reason.
+            Err(status) if status.code() == Reason::NotFound.code() => (),
             Err(status) => return Err(status.into()),
         }
     }
