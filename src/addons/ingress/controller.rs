@@ -339,8 +339,8 @@ fn gateway_class(snap: &Snapshot) -> Option<Write> {
 }
 
 fn owner(snap: &Snapshot) -> Option<Tree> {
-    let uid = snap.object(&INGRESS_CLASS.key("", CLASS))?.meta().uid();
-    Some(json!({"apiVersion": INGRESS_CLASS.api_version(), "kind": INGRESS_CLASS.kind, "name": CLASS, "uid": uid}))
+    let object = snap.object(&INGRESS_CLASS.key("", CLASS))?.clone();
+    Some(addresses::owner_reference(&Source { kind: &INGRESS_CLASS, object }))
 }
 
 fn hash(value: impl Hash) -> u64 {

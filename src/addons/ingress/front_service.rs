@@ -158,10 +158,11 @@ pub fn plan_slices(snap: &Snapshot, open_ports: &BTreeSet<u16>) -> (Vec<Tree>, V
     let own = all.iter().filter(|slice| slice.meta().label(MANAGER_LABEL) == Some(COMPONENT));
     let mut left_over: BTreeSet<Key> = own.map(|slice| slice.key().clone()).collect();
 
+    let nodes: Vec<_> = snap.range("nodes/").map(|node| (node.key().name(), NodeState::of(node))).collect();
     let mut outdated = Vec::new();
     for family in &stored.view::<Service>().spec.ip_families {
         for port in open_ports {
-            let wanted = slice(snap, stored, family, *port);
+            let wanted = slice(&nodes, stored, family, *port);
             let key = ENDPOINT_SLICE.key(SERVICE_NAMESPACE, wanted.text("metadata.name"));
             left_over.remove(&key);
 
@@ -175,19 +176,18 @@ pub fn plan_slices(snap: &Snapshot, open_ports: &BTreeSet<u16>) -> (Vec<Tree>, V
     (outdated, Vec::from_iter(left_over))
 }
 
-fn slice(snap: &Snapshot, service: &ObjectRef, family: &str, port: u16) -> Tree {
-    let endpoint = |node: &ObjectRef| {
-        let NodeState { ips, is_ready, closed_ports } = NodeState::of(node);
+fn slice(nodes: &[(&str, NodeState)], service: &ObjectRef, family: &str, port: u16) -> Tree {
+    let endpoint = |(name, NodeState { ips, is_ready, closed_ports }): &(&str, NodeState)| {
         // The Service would lead to the program that has the port, past all guards.
         if closed_ports.contains(&port) {
             return None;
         }
-        let ip = ips.into_iter().find(|ip| family_of(*ip) == family)?;
+        let ip = ips.iter().find(|ip| family_of(**ip) == family)?;
         // A node that is cut off from its servers goes on using its own endpoint, since that still serves.
-        let conditions = json!({"ready": is_ready, "serving": true});
-        Some(json!({"addresses": [ip.to_string()], "nodeName": node.key().name(), "conditions": conditions}))
+        let conditions = json!({"ready": *is_ready, "serving": true});
+        Some(json!({"addresses": [ip.to_string()], "nodeName": *name, "conditions": conditions}))
     };
-    let endpoints: Vec<Tree> = snap.range("nodes/").filter_map(endpoint).take(ENDPOINTS_MAX).collect();
+    let endpoints: Vec<Tree> = nodes.iter().filter_map(endpoint).take(ENDPOINTS_MAX).collect();
 
     let metadata = json!({
         "namespace": SERVICE_NAMESPACE,
