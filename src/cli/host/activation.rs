@@ -208,13 +208,14 @@ impl Installation {
         }
     }
 
-    /// Keeps a single server down until its Leases have run out, if the installed version would not hold them.
+    /// Keeps a server down until its Leases have run out, if the installed version would not hold them.
     fn outwait_leases(&self) {
         let Some(data_dir) = self.data_dir().filter(|_| self.role == Role::Server) else { return };
         let last = LastProcess::in_dir(&data_dir);
+        let has_store = data_dir.join("server/db/member").exists();
         let peers = fs::read_to_string(data_dir.join("server/peers.json")).unwrap_or_default();
-        let is_single = data_dir.join("server/db/member").exists() && matches!(peers.trim(), "" | "[]");
-        if !is_single || !last.version.is_some_and(|last| leases::are_at_risk(&last, &self.version())) {
+        let has_peers = !matches!(peers.trim(), "" | "[]");
+        if !has_store || !last.version.is_some_and(|last| leases::are_at_risk(&last, &self.version(), has_peers)) {
             return;
         }
 

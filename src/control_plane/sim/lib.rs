@@ -18,6 +18,8 @@ mod disk_tests;
 mod elections_tests;
 #[cfg(test)]
 mod etcd_tests;
+#[cfg(test)]
+mod failover_tests;
 mod net;
 mod record;
 #[cfg(test)]

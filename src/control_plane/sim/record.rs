@@ -9,7 +9,7 @@ use super::check::history::{Answer, Call, Fault, Item, Name, ObservedEvent, Op, 
 use super::check::replicas::Replicas;
 use super::trace::Trace;
 use skiff_object::{Key, Object};
-use skiff_store::{Event, EventKind, KeyRange, Payload, State};
+use skiff_store::{Event, EventKind, KeyRange, Payload, State, is_election};
 
 /// Clones share the record.
 #[derive(Clone)]
@@ -108,8 +108,8 @@ impl Record {
     /// writes, only the logged part is compared: everything but leases and the newest revision.
     pub fn state(&self, server: usize, state: &State, renews: bool) {
         let all = KeyRange::all();
-        let logged = |key: &str| !renews || !key.starts_with(super::client::VOLATILE);
-        let objects = state.range(&all).filter(|object| logged(object.key().as_str()));
+        let is_volatile = |key: &Key| key.as_str().starts_with(super::client::VOLATILE) || is_election(key);
+        let objects = state.range(&all).filter(|object| !renews || !is_volatile(object.key()));
         let objects: Vec<_> = objects.map(|object| (object.key(), object.bytes())).collect();
         let parts = objects.iter().flat_map(|(key, bytes)| [key.as_str().as_bytes(), &bytes[..]]);
         let sum = super::check::replicas::sum(parts);

@@ -97,6 +97,14 @@ impl TestCluster {
         self.servers[place].start(&self.net, &self.record).await.expect("automatic recovery after a restart");
     }
 
+    /// Blocks all links to and from a server.
+    pub fn isolate(&self, place: usize) {
+        for other in (0..self.servers.len()).filter(|other| *other != place) {
+            self.net.block(place, other);
+            self.net.block(other, place);
+        }
+    }
+
     /// The states of all servers, once they have everything.
     pub async fn agreed(&self) -> Vec<State> {
         let leader = self.leader().await;

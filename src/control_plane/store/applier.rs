@@ -134,12 +134,9 @@ impl Applier {
         self.record(position, event.filter(|event| event.revision() > shown));
     }
 
-    /// Applies the leader's volatile writes since the entry at `position`, complete and in order. Returns whether this
-    /// server has applied exactly that entry.
-    pub fn follow(&mut self, position: Position, restores: Vec<Op>) -> bool {
-        if self.state.position != position {
-            return false;
-        }
+    /// Applies the leader's volatile writes since the last applied entry, which come in order and without a gap.
+    pub fn follow(&mut self, restores: Vec<Op>) {
+        let position = self.state.position;
         let shown = self.state.revision;
         for op in restores {
             let Op::Restore(key, revision, payload) = op else { continue };
@@ -149,7 +146,6 @@ impl Applier {
                 self.restore(position, shown, key, revision, &payload);
             }
         }
-        true
     }
 
     fn keep_logged(&mut self, key: Key, logged: ObjectRef, bytes: usize) {

@@ -1,16 +1,20 @@
 //! Leases of leader elections: which renewals skip the disk, and why no crash ends a lease early.
 //!
-//! 1. A write is volatile only if it moves `renewTime` forward and changes nothing else, and only on a server that is
-//!    the only member. So holder and duration are always on disk, and renewals are lost only with the process.
-//! 2. A lost renewal was sent before the next process started. It has run out one lease duration after that start.
+//! 1. A write is volatile only if it moves `renewTime` forward and changes nothing else. So holder and duration are
+//!    always on disk.
+//! 2. A lost renewal was sent before the next process started, and before the next leader was elected. With several
+//!    members, all servers have confirmed that by their term. It has run out one lease duration after either event.
 //! 3. Until then the lease is *held*: holder and duration cannot change, and it cannot be deleted. It does not matter
 //!    what a candidate concludes from the older record, and no wall clock is read.
-//! 4. A renewal ends the hold: it is newer than all lost ones, and candidates see it.
+//! 4. On a single server, a renewal ends the hold: it is newer than all lost ones, and candidates see it. With several,
+//!    it may be an old request that another server forwards late.
 //!
-//! With several members renewals are durable. The next leader may run a version that holds no leases.
+//! Versions before 0.5 hold leases only after a start, and confirm nothing. A server that is rolled back has therefore
+//! started after every renewal that skipped its disk. A majority's confirmation would not ensure that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -35,17 +39,27 @@ pub fn is_election(key: &Key) -> bool {
     key.as_str().starts_with("leases.coordination.k8s.io/") && key.namespace() != NODE_LEASE_NAMESPACE
 }
 
-/// Holds the leases whose renewals the previous process may have lost.
+/// What a command does to the Leases of leader elections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseWrite {
+    /// The command renews this lease, and does nothing else.
+    Renewal(Key),
+    Other,
+}
+
+/// Holds the leases whose renewals the previous process or leader may have lost.
 pub(crate) struct LeaseGuard {
-    /// When each hold ends, on the monotonic clock. Only a start adds entries.
+    /// When each hold ends, on the monotonic clock. Only a start and an election add entries.
     held: Mutex<BTreeMap<Key, Duration>>,
+    /// Only the simulator clears this.
+    holds_at_elections: AtomicBool,
     watch_cache: Arc<WatchCache>,
     clock: ClockRef,
 }
 
 impl LeaseGuard {
     pub fn new(watch_cache: Arc<WatchCache>, clock: ClockRef) -> Self {
-        Self { held: Mutex::default(), watch_cache, clock }
+        Self { held: Mutex::default(), holds_at_elections: AtomicBool::new(true), watch_cache, clock }
     }
 
     /// Holds each lease of `state` that can have had volatile renewals, for its duration.
@@ -54,7 +68,21 @@ impl LeaseGuard {
         let range = KeyRange::resource(&GroupResource::new("coordination.k8s.io", "leases"));
         let leases = state.range(&range).filter(|lease| is_election(lease.key()));
         let holds = leases.filter_map(|lease| Some((lease.key().clone(), now + volatile_duration(&lease.tree())?)));
-        self.held().extend(holds);
+        *self.held() = holds.collect();
+    }
+
+    pub fn holds_at_elections(&self) -> bool {
+        self.holds_at_elections.load(Ordering::Relaxed)
+    }
+
+    /// Whether a renewal ends a hold. Version 0.4 lets it do so with several members too.
+    pub fn ends_holds_early(&self, is_alone: bool) -> bool {
+        is_alone || !self.holds_at_elections()
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn imitate_version_0_4(&self) {
+        self.holds_at_elections.store(false, Ordering::Relaxed);
     }
 
     pub fn holds_any(&self) -> bool {
@@ -73,7 +101,7 @@ impl LeaseGuard {
             if !self.holds(&write.key) {
                 return None;
             }
-            // No race on the only voter: every write that could change holder or duration meanwhile is refused here.
+            // No race on the leader: every write that could change holder or duration meanwhile is refused here.
             let current = self.watch_cache.state().get(&write.key)?.clone();
             let keeps_holder = match &write.action {
                 Action::Put(payload) => has_same_terms(&current.tree(), &tree_of(&write.key, payload)),
@@ -83,15 +111,18 @@ impl LeaseGuard {
         })
     }
 
+    /// Returns `None` if `command` writes no Lease of a leader election.
+    pub fn classify(&self, command: &Command) -> Option<LeaseWrite> {
+        let writes_lease = command.writes.iter().any(|write| is_election(&write.key));
+        writes_lease.then(|| self.renewal(command).map_or(LeaseWrite::Other, LeaseWrite::Renewal))
+    }
+
     /// The lease that `command` renews, if it does nothing else.
-    pub fn renewal(&self, command: &Command) -> Option<Key> {
+    fn renewal(&self, command: &Command) -> Option<Key> {
         let [Write { key, expect: Expect::Revision(revision), action: Action::Put(payload) }] = &command.writes[..]
         else {
             return None;
         };
-        if !is_election(key) {
-            return None;
-        }
 
         // The precondition ensures that the command replaces the version with which it is compared here.
         let state = self.watch_cache.state();

@@ -286,6 +286,14 @@ impl Store {
         store
     }
 
+    /// Makes this store hold leases only after its start, and confirm no renewals, as after a rollback.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn imitate_version_0_4(&self) {
+        if let Backend::Raft(raft) = &self.backend {
+            raft.leases.imitate_version_0_4();
+        }
+    }
+
     fn recover(
         options: Options,
         inputs: mpsc::Sender<Input>,
@@ -350,6 +358,8 @@ impl Store {
                 inbox,
                 offers: shared.offers.clone(),
                 leases: shared.leases.clone(),
+                watch_cache: shared.watch_cache.clone(),
+                role: shared.role.subscribe(),
                 alone: shared.alone.clone(),
             }),
         };
@@ -359,13 +369,13 @@ impl Store {
 
     /// Applies `command` durably and returns its outcome. [`Store::state`] and watchers have seen it by then.
     ///
-    /// Cancelling the future does not cancel the command. A single server may keep the renewal of a lease in memory.
+    /// Cancelling the future does not cancel the command. The renewal of a lease may stay in memory.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         command.check()?;
         self.backend.propose(command).await
     }
 
-    /// The outcome of `command` if it would end a lease whose renewals may have been lost before this server started.
+    /// The outcome of `command` if it would end a lease whose renewals may have been lost before this server began to lead.
     pub fn lease_refusal(&self, command: &Command) -> Option<Outcome> {
         match &self.backend {
             Backend::Raft(raft) => raft.leases.refusal(command),

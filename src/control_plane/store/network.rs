@@ -25,7 +25,7 @@ pub enum PeerRequest {
     Messages,
     /// The next part of a snapshot.
     State,
-    /// Volatile writes of the leader. The response is empty.
+    /// Volatile writes of the leader. The response says whether the server has taken them.
     Renewals,
 }
 

@@ -4,7 +4,7 @@ use super::Api;
 use skiff_object::{ObjectRef, Status, Tree, TreePath};
 use skiff_store::{Command, Outcome, Payload, State, is_election};
 
-const HELD: &str = "the server has restarted and the holder may have renewed the lease before: \
+const HELD: &str = "the server has restarted or taken over, and the holder may have renewed the lease before: \
                     try again after leaseDurationSeconds";
 
 impl Api {

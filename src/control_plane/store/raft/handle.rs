@@ -4,22 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::driver::RewriteError;
 use super::membership::{Change, ChangeError};
 use super::peers::decode;
 use super::queue::{Input, Proposal};
-use super::renewals::Renewals;
+use super::renewals::{Receipt, Renewals};
 use super::snapshot_transfer::SnapshotSender;
 use super::status::Status;
 use super::transport::{Inbox, Incoming};
 use crate::command::{Command, Outcome};
 use crate::entry;
-use crate::leases::LeaseGuard;
+use crate::leases::{LeaseGuard, LeaseWrite};
 use crate::network::PeerRequest;
+use crate::watch_cache::WatchCache;
 use crate::wire::WireError;
-use crate::{BARRIER_MAX, ProposeError};
+use crate::{BARRIER_MAX, ProposeError, Role};
 
 /// Sends requests to the driver. Clones share it.
 #[derive(Clone)]
@@ -28,26 +29,29 @@ pub(crate) struct Handle {
     pub inbox: Inbox,
     pub offers: SnapshotSender,
     pub leases: Arc<LeaseGuard>,
+    pub watch_cache: Arc<WatchCache>,
+    pub role: watch::Receiver<Role>,
     /// This server is the only member.
     pub alone: Arc<AtomicBool>,
 }
 
 impl Handle {
     pub async fn propose(&self, mut command: Command) -> Result<Outcome, ProposeError> {
-        if let Some(refusal) = self.leases.refusal(&command) {
-            return Ok(refusal);
+        let lease_write = self.leases.classify(&command);
+        if let Some(write) = &lease_write {
+            command.volatile = matches!(write, LeaseWrite::Renewal(_));
         }
-        let renewal = self.leases.renewal(&command);
-        command.volatile |= renewal.is_some() && self.alone.load(Ordering::Acquire);
 
         let (reply, answer) = oneshot::channel();
-        let proposal = Proposal { encoded: entry::encode_command(&command), volatile: command.volatile, reply };
+        let encoded = entry::encode_command(&command);
+        let proposal = Proposal { encoded, volatile: command.volatile, lease_write: lease_write.clone(), reply };
         drop(command);
         self.inputs.send(Input::Propose(proposal)).await.map_err(|_| ProposeError::Closed)?;
         let outcome = answer.await.unwrap_or(Err(ProposeError::Unknown))?;
 
-        if let Some(key) = renewal
+        if let Some(LeaseWrite::Renewal(key)) = lease_write
             && matches!(outcome, Outcome::Committed { .. })
+            && self.leases.ends_holds_early(self.alone.load(Ordering::Acquire))
         {
             self.leases.renewed(&key);
         }
@@ -73,10 +77,22 @@ impl Handle {
             }
             PeerRequest::Renewals => {
                 let renewals = Renewals::decode(&Bytes::copy_from_slice(question))?;
-                let _ = self.inbox.try_send(Incoming::Renewals(renewals)); // the next message contains the same renewals
-                Ok(Bytes::new())
+                Ok(self.take_renewals(renewals).encode())
             }
             PeerRequest::State => self.offers.answer(question),
+        }
+    }
+
+    /// The driver publishes a term before it sends a vote in it, so a confirmation precedes every later election.
+    fn take_renewals(&self, renewals: Renewals) -> Receipt {
+        let fits = renewals.continues(*self.role.borrow(), &self.watch_cache.state());
+        // The index of a later consistent read comes through the same inbox, so that read sees the renewals.
+        let is_queued = self.inbox.try_send(Incoming::Renewals(renewals)).is_ok();
+
+        match fits && is_queued {
+            _ if !self.leases.holds_at_elections() => Receipt::Unable,
+            true => Receipt::Confirmed,
+            false => Receipt::Elsewhere,
         }
     }
 

@@ -1,5 +1,7 @@
 //! Cluster membership, as stored and as Raft's configuration.
 
+use std::collections::BTreeSet;
+
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::wire::{Reader, WireError, put_u64};
@@ -59,6 +61,12 @@ impl Members {
 
     pub fn contains(&self, id: u64) -> bool {
         self.is_voter(id) || self.learners.contains(&id) || self.learners_next.contains(&id)
+    }
+
+    /// Each member once, in ascending order.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> + use<> {
+        let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
+        BTreeSet::from_iter(lists.into_iter().flatten().copied()).into_iter()
     }
 
     /// Whether `id` is the only member.

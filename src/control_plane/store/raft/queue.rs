@@ -10,6 +10,7 @@ use super::status::Status;
 use crate::ProposeError;
 use crate::command::Outcome;
 use crate::entry::EntryBuilder;
+use crate::leases::LeaseWrite;
 use crate::state::Position;
 
 /// An entry is closed at this size; a single larger command still fits.
@@ -22,6 +23,7 @@ pub(crate) type Reply = oneshot::Sender<Answer>;
 pub(crate) struct Proposal {
     pub encoded: Vec<u8>,
     pub volatile: bool,
+    pub lease_write: Option<LeaseWrite>,
     pub reply: Reply,
 }
 

@@ -33,7 +33,7 @@ impl Driver {
     /// Returns `None` if the change has no effect.
     fn propose_change(&mut self, change: Change) -> Result<Option<Position>, ChangeError> {
         let leader = match self.node.role() {
-            Role::Leader { .. } if self.leading.is_some_and(|(_, resumed)| resumed) => None,
+            Role::Leader { .. } if self.has_resumed() => None,
             Role::Leader { .. } => return Err(ChangeError::Busy),
             Role::Follower { leader, .. } => Some(leader),
         };
@@ -46,7 +46,7 @@ impl Driver {
         }
         match change {
             Change::Promote(id) if !members.contains(id) => return Err(ChangeError::NotLearner { id }),
-            // Only this process holds the leases, so no other server may lead yet.
+            // The learner may run a version that holds no leases after an election.
             Change::Promote(_) if self.shared.leases.holds_any() => return Err(ChangeError::Busy),
             Change::Promote(id) if !members.is_voter(id) => {
                 self.check_majority(id, &[&members.voters[..], &[id]].concat())?;
@@ -65,12 +65,10 @@ impl Driver {
         self.node.propose_change(&wanted).map(Some).ok_or(ChangeError::Busy)
     }
 
-    /// Writes volatile writes to the log before another server has to replay it.
-    pub(super) fn settle_volatile(&mut self) {
+    /// Writes volatile writes to the log before another server has to replay it. Returns whether it proposed an entry.
+    pub(super) fn settle_volatile(&mut self) -> bool {
         let entry = self.begin_entry();
-        if entry.ops > 0 {
-            self.node.propose(entry.finish());
-        }
+        entry.ops > 0 && self.node.propose(entry.finish()).is_some()
     }
 
     /// `voters` are those that the change of the server `id` would leave.
@@ -156,10 +154,6 @@ impl Driver {
             Role::Follower { term, leader } => (leader, term),
         };
         let progress = self.node.progress();
-        let ids = [&members.voters, &members.learners, &members.voters_outgoing, &members.learners_next];
-        let mut ids: Vec<u64> = ids.into_iter().flatten().copied().collect();
-        ids.sort_unstable();
-        ids.dedup();
         let member = |id: u64| {
             let known = progress.iter().find(|(other, ..)| *other == id).filter(|_| self.node.is_leader());
             MemberStatus {
@@ -183,7 +177,7 @@ impl Driver {
             term,
             last_index: self.node.last_index(),
             applied_index: self.applier.state().position().index,
-            members: ids.into_iter().map(member).collect(),
+            members: members.ids().map(member).collect(),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! While one batch is being written the next one forms. When the write is done, the next one starts before the first
 //! is applied. A single-member cluster without requests does nothing: no ticks, no writes.
 
+mod elections;
 mod members;
 mod renewals;
 mod rewrite;
@@ -44,6 +45,7 @@ use crate::state::Position;
 use crate::timeline::Timeline;
 use crate::watch_cache::WatchCache;
 use crate::{Health, ProposeError, Role};
+use elections::Confirmations;
 use rewrite::Rewrite;
 pub use rewrite::RewriteError;
 pub(crate) use rewrite::RewriteReply;
@@ -101,6 +103,7 @@ pub(crate) struct Driver {
     is_witness: bool,
     queue: Queue,
     pending_reads: PendingReadIndexes,
+    confirmations: Confirmations,
     /// Responses that are sent after the state is published.
     answers: Vec<(Reply, Outcome)>,
     writing: Option<BoxFuture<'static, Result<u64, LogError>>>,
@@ -174,6 +177,7 @@ impl Driver {
             is_witness,
             queue: Queue::default(),
             pending_reads,
+            confirmations: Confirmations::default(),
             answers: Vec::new(),
             writing: None,
             checkpointing: None,
@@ -230,6 +234,7 @@ impl Driver {
                 taken = settled(&mut self.checkpointing) => self.on_checkpoint(taken),
                 scrubbed = settled(&mut self.scrubbing) => self.on_scrubbed(scrubbed),
                 fetched = settled(&mut self.fetching) => self.on_fetched(fetched),
+                round = settled(&mut self.confirmations.round) => self.on_round(round),
                 Some(incoming) = self.link.inbox.recv() => self.receive(incoming),
                 count = inputs.recv_many(&mut batch, INPUTS_MAX) => {
                     if count == 0 {
@@ -250,7 +255,12 @@ impl Driver {
         self.stopping = true;
         self.queue.refuse_waiting(&ProposeError::Closed);
         self.finish_writing().await;
-        self.save_elections().await;
+
+        // The next process may be of a version that holds no leases.
+        self.settle_elections();
+        self.advance();
+        self.finish_writing().await;
+
         if self.checkpointing.is_some() {
             let taken = settled(&mut self.checkpointing).await;
             self.on_checkpoint(taken);
@@ -280,6 +290,11 @@ impl Driver {
         self.members.current().is_alone(self.id)
     }
 
+    /// Whether this server leads, and has applied all entries of its predecessors.
+    fn has_resumed(&self) -> bool {
+        self.leading.is_some_and(|(_, resumed)| resumed)
+    }
+
     fn accept(&mut self, input: Input) {
         match input {
             Input::Propose(proposal) => self.accept_proposal(proposal),
@@ -304,11 +319,19 @@ impl Driver {
                 self.heard.insert(message.from, self.clock.elapsed());
                 match message.get_msg_type() {
                     MessageType::MsgSnapshot => self.fetch(message),
+                    // A stopping follower of version 0.4 proposes the renewals that it knows, which may be outdated.
+                    MessageType::MsgPropose => (),
                     _ => self.node.receive(message),
                 }
             }
             Incoming::Renewals(renewals) => self.follow(renewals),
-            Incoming::Unreachable(id) => self.node.unreachable(id),
+            Incoming::Unreachable(id) => {
+                self.node.unreachable(id);
+                // The server may be restarting. Its consistent reads would then lack the renewals.
+                if !self.witnesses.contains(&id) {
+                    self.settle_elections();
+                }
+            }
         }
     }
 
@@ -326,6 +349,7 @@ impl Driver {
     }
 
     fn accept_proposal(&mut self, proposal: Proposal) {
+        let Some(proposal) = self.guard_leases(proposal) else { return };
         let health = self.shared.health.borrow().clone();
         let refusal = match health {
             Health::LogFailed { reason } => Some(ProposeError::LogFailed { reason }),
@@ -346,6 +370,7 @@ impl Driver {
             self.lead();
             self.ask_reads();
             self.form_entry();
+            self.seek_confirmation();
             let fetched = self.offer_fetched();
             let mut work = self.node.step();
             if let Some(error) = self.node.failure() {
@@ -364,6 +389,7 @@ impl Driver {
         }
         self.shared.metrics.last_index.set(self.node.last_index());
         self.applier.publish();
+        self.abandon_renewals();
         for (reply, outcome) in self.answers.drain(..) {
             let _ = reply.send(Ok(outcome)); // the caller may be gone
         }
@@ -400,10 +426,13 @@ impl Driver {
 
     /// Fails proposals that wait for a log that makes no progress.
     fn expire_undecided(&mut self) {
-        let waited = self.clock.elapsed().saturating_sub(self.deposed_at);
-        if self.leading.is_none() && self.queue.is_proposed() && waited >= UNDECIDED_MAX {
+        if self.queue.is_proposed() && self.is_long_deposed() {
             self.queue.refuse_proposed(&ProposeError::Unknown);
         }
+    }
+
+    fn is_long_deposed(&self) -> bool {
+        self.leading.is_none() && self.clock.elapsed().saturating_sub(self.deposed_at) >= UNDECIDED_MAX
     }
 
     /// Becomes leader as the only member; this is needed again after a full disk.
@@ -559,9 +588,10 @@ impl Driver {
         let entry = Entry::decode(&data).map_err(|source| LogError::Decode { what: "entry", source })?;
         let applied = self.applier.entry(position, entry);
         self.answers.extend(self.queue.take(position).into_iter().zip(applied.outcomes));
-        match &mut self.leading {
-            Some((term, resumed)) if applied.resumed && *term == position.term => *resumed = true,
-            _ => (),
+        self.acknowledge_logged(position);
+        if applied.resumed && self.leading == Some((position.term, false)) {
+            self.leading = Some((position.term, true));
+            self.take_over_leases();
         }
         Ok(())
     }

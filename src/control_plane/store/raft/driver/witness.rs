@@ -16,6 +16,9 @@ const REWRITTEN_PART: u64 = 16;
 impl Driver {
     /// Transfers leadership, preferably at once.
     pub(super) fn transfer_leadership(&mut self) {
+        // Raft takes no entry during a transfer, and renewals may be waiting for their confirmation.
+        self.settle_elections();
+
         let members = self.members.current();
         let able: Vec<u64> = members.voters.iter().copied().filter(|id| !self.witnesses.contains(id)).collect();
         self.node.transfer_leadership(&able);
