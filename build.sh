@@ -69,7 +69,8 @@ build() {
 
 # Builds the shim, and prints its path. The arguments are a command that runs cargo.
 build_shim() {
-    RUSTFLAGS=$flags "$@" cargo build --manifest-path src/node/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
+    # Each pod has a shim, and each shim would keep its own copy of the relocated tables.
+    RUSTFLAGS="$flags -C relocation-model=static" "$@" cargo build --manifest-path src/node/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
     printf '%s\n' "$target_dir/shim/$target/release/containerd-shim-runc-v2"
 }
 

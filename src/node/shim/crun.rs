@@ -3,6 +3,7 @@
 //! Where a condition is not met, crun is called like any other runtime.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -15,12 +16,15 @@ use std::rc::Rc;
 
 use rustix::fs::{Access, CWD, Mode, OFlags};
 use rustix::mount::OpenTreeFlags;
+use serde_json::value::{RawValue, to_raw_value};
 
-use crate::syscalls;
+use crate::error::{Doing, Result};
+use crate::{bundle, syscalls};
 
 /// The releases 1.x whose `libcrun_container_start` does the same as [`start`]. With another handshake, the container
 /// would count as running and wait for ever. Compare the source before raising the end.
 const KNOWN_MINOR_VERSIONS: RangeInclusive<u32> = 8..=29;
+const SPEC_VERSION: &str = "1.1.0";
 const ELF_MAGIC: [u8; 4] = *b"\x7fELF";
 /// SELinux treats a detached mount as `nosuid`, so crun would not enter its own domain.
 const SELINUX: &str = "/sys/fs/selinux/enforce";
@@ -92,6 +96,20 @@ impl ReadOnlyProgram {
 
 pub fn is_crun(program: &str) -> bool {
     Path::new(program).ends_with("crun") || locate(program, &env::var_os("PATH").unwrap_or_default()).is_some()
+}
+
+/// Labels the bundle's spec with a version that every crun takes. Before 1.14.3, crun refuses a version without "1.0" in
+/// its name, and uses the version for nothing else.
+pub fn relabel_spec(bundle: &Path) -> Result<()> {
+    let path = bundle.join(bundle::SPEC);
+    // The runtime reports a spec that cannot be read.
+    let Ok(mut spec) = bundle::read_json::<BTreeMap<String, Box<RawValue>>>(&path) else { return Ok(()) };
+    let Some(version) = spec.get_mut("ociVersion").filter(|version| !version.get().contains("1.0")) else {
+        return Ok(());
+    };
+
+    *version = to_raw_value(SPEC_VERSION).doing("encode the spec's version")?;
+    bundle::write(&path, &serde_json::to_vec(&spec).doing("encode the spec")?)
 }
 
 /// `/dev/null` on a read-only mount. crun before 1.24 gives the standard streams to the container's user, and with them the
@@ -173,6 +191,19 @@ mod tests {
             assert!(!is_known(version), "{version}");
         }
         assert!(!is_known_version("runc version 1.9.0\n"));
+    }
+
+    #[test]
+    fn a_spec_gets_a_version_that_an_older_crun_takes() {
+        let bundle = directory("relabel");
+        let path = bundle.join(bundle::SPEC);
+        for (written, read) in [("1.2.0", "1.1.0"), ("1.0.2-dev", "1.0.2-dev")] {
+            let spec = |version| format!(r#"{{"linux":{{"z":18446744073709551615,"a":1}},"ociVersion":"{version}"}}"#);
+            fs::write(&path, spec(written)).unwrap();
+            relabel_spec(&bundle).unwrap();
+            assert_eq!(fs::read_to_string(&path).unwrap(), spec(read));
+        }
+        fs::remove_dir_all(bundle).unwrap();
     }
 
     #[test]

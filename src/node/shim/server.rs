@@ -127,6 +127,7 @@ async fn converse(socket: UnixStream, service: Rc<Service>) {
             let result = handler.await.doing("finish the request").flatten();
             // The reader notices if the caller is gone.
             let _ = writer.lock().await.write_all(&wire::response(stream, result)).await;
+            syscalls::trim_heap();
         });
     }
 

@@ -22,6 +22,15 @@ pub fn keep_heap_small() {
     }
 }
 
+/// Gives the free pages in the middle of the heap back to the kernel.
+pub fn trim_heap() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: takes no pointers.
+    unsafe {
+        libc::malloc_trim(0)
+    };
+}
+
 /// Registers a file with the event loop.
 pub fn watch<T: AsFd + AsRawFd>(file: T, interest: Interest) -> io::Result<AsyncFd<T>> {
     // SAFETY: callers pass a `File` or a `BorrowedFd`, which stays open while it exists, and never replace it.

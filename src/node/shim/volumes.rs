@@ -28,7 +28,7 @@ struct Mount {
     rest: serde_json::Map<String, serde_json::Value>,
 }
 
-/// Rewrites the bundle's spec if a volume has a restriction that its options lack.
+/// Rewrites the bundle's spec if a volume has a restriction that its options lack, or one that crun cannot apply.
 pub async fn keep_restrictions(bundle: &Path) -> Result<()> {
     let path = bundle.join(bundle::SPEC);
     // The runtime reports a missing spec. A volume on the network may take long to answer.
@@ -42,6 +42,7 @@ fn rewrite(path: &Path) -> Result<()> {
 
     let mut has_changed = false;
     for mount in mounts.iter_mut().flatten() {
+        has_changed |= mount.drop_needless_recursion();
         let Some(source) = mount.source.as_deref().filter(|source| is_volume(source)) else { continue };
         let found = mount_options(source).doing(format_args!("read the mount options of {}", source.display()))?;
         has_changed |= mount.restrict(&found);
@@ -74,6 +75,16 @@ fn mount_options(path: &Path) -> io::Result<String> {
 }
 
 impl Mount {
+    /// Nothing is mounted below a file, and crun before 1.16 fails on one with `rro`. Returns whether it has replaced that.
+    fn drop_needless_recursion(&mut self) -> bool {
+        let Some(option) = self.options.iter_mut().flatten().find(|option| *option == "rro") else { return false };
+        let is_file = self.source.as_ref().is_some_and(|source| fs::metadata(source).is_ok_and(|it| !it.is_dir()));
+        if is_file {
+            *option = "ro".into();
+        }
+        is_file
+    }
+
     /// Returns whether it has added an option.
     fn restrict(&mut self, host_options: &str) -> bool {
         let options = self.options.get_or_insert_default();
@@ -90,6 +101,16 @@ impl Mount {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_may_be_a_directory_stays_recursively_read_only() {
+        for (source, expected) in [("/dev/null", "ro"), ("/dev", "rro"), ("/missing", "rro")] {
+            let options = Some(vec!["rbind".into(), "rro".into()]);
+            let mut mount = Mount { source: Some(source.into()), options, rest: serde_json::Map::new() };
+            assert_eq!(mount.drop_needless_recursion(), expected == "ro");
+            assert_eq!(mount.options.unwrap(), ["rbind", expected]);
+        }
+    }
 
     #[test]
     fn only_the_directories_of_the_kubelet_are_volumes() {

@@ -13,8 +13,11 @@ use crate::cgroup_driver::CgroupDriver;
 use crate::defaults::Defaults;
 use crate::embedded::will_use_shim;
 
-/// Earlier ones refuse the versions of the OCI specification that newer containerds write.
-const CRUN_VERSION_MIN: [u32; 3] = [1, 14, 3];
+/// Ubuntu 24.04 has this version. Earlier ones have faults that pods meet, such as in CPU limits and in an exec right after
+/// the start.
+const CRUN_VERSION_MIN: [u32; 3] = [1, 14, 1];
+/// Earlier ones refuse the versions of the OCI specification that newer containerds write. Only skiff's shim mends that.
+const CRUN_VERSION_MIN_WITH_STOCK_SHIM: [u32; 3] = [1, 14, 3];
 /// Exists if cgroup v2 is mounted beside v1.
 const HYBRID_MARK: &str = "/sys/fs/cgroup/unified/cgroup.controllers";
 
@@ -84,7 +87,9 @@ impl fmt::Display for DefaultRuntime {
             Self::Runc(Obstacle::FixedDefaults) => f.write_str("this node first ran with version 0.2 or earlier"),
             Self::Runc(Obstacle::RuncDropIn) => f.write_str("a drop-in file of containerd configures it"),
             Self::Runc(Obstacle::HybridCgroups) => f.write_str("crun does not support hybrid cgroups"),
-            Self::Runc(Obstacle::StockShim) => f.write_str("crun needs skiff's shim to confine execs as runc does"),
+            Self::Runc(Obstacle::StockShim) => {
+                f.write_str("crun needs skiff's shim to run and confine pods as runc does")
+            }
             Self::Runc(Obstacle::NotInstalled) => f.write_str("crun is not installed"),
             Self::Runc(Obstacle::NoVersion) => f.write_str("`crun --version` reports no version"),
             Self::Runc(Obstacle::TooOld) => {
@@ -124,8 +129,12 @@ impl Node {
         }
 
         let output = crun_version()?;
-        if version_in(&output).ok_or(Obstacle::NoVersion)? < CRUN_VERSION_MIN {
+        let version = version_in(&output).ok_or(Obstacle::NoVersion)?;
+        if version < CRUN_VERSION_MIN {
             return Err(Obstacle::TooOld);
+        }
+        if !self.has_own_shim && version < CRUN_VERSION_MIN_WITH_STOCK_SHIM {
+            return Err(Obstacle::StockShim);
         }
 
         // The first three confine containers: capabilities, system calls, and devices on cgroup v2.
@@ -173,10 +182,10 @@ mod tests {
 
     #[test]
     fn a_new_node_takes_a_crun_that_accepts_every_containerd() {
-        for version in ["1.14.3", "1.21", "1.14.4.0.0.0.5-abcd", "2.0"] {
+        for version in ["1.14.1", "1.21", "1.14.4.0.0.0.5-abcd", "2.0"] {
             assert_eq!(obstacle(NEW, version, FEATURES), None, "{version}");
         }
-        for version in ["0.17", "1.8.1", "1.14", "1.14.1"] {
+        for version in ["0.17", "1.8.1", "1.14"] {
             assert_eq!(obstacle(NEW, version, FEATURES), Some(Obstacle::TooOld), "{version}");
         }
         assert_eq!(obstacle(NEW, "UNKNOWN", FEATURES), Some(Obstacle::NoVersion));
@@ -198,6 +207,7 @@ mod tests {
         let stock = Node { has_own_shim: false, ..NEW };
         assert_eq!(obstacle(stock, "1.26", FEATURES), Some(Obstacle::StockShim));
         assert_eq!(obstacle(Node { has_runc: false, ..stock }, "1.26", FEATURES), None);
+        assert_eq!(obstacle(Node { has_runc: false, ..stock }, "1.14.1", FEATURES), Some(Obstacle::StockShim));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `start`: finds the shim of a task's group or starts one, and tells containerd its address.
 
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
@@ -24,6 +25,7 @@ use crate::socket::{self, Socket};
 use crate::wire::{self, Frame, HEADER_BYTES};
 use crate::{cgroup, syscalls};
 
+const GLIBC_TUNABLES: &str = "GLIBC_TUNABLES";
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_ATTEMPTS_MAX: usize = 10;
 const OOM_SCORE_MAX: i32 = 1000;
@@ -133,6 +135,10 @@ fn spawn_server(flags: &Flags, listener: UnixListener, options: &Options, events
     let mut command = Command::new(std::env::current_exe().doing("find the shim's program")?);
     command.args(["-namespace", &flags.namespace, "-id", &flags.id, "-address", &flags.address]);
     command.envs(events.map(|address| (EVENTS_ADDRESS, address)));
+    // glibc's cache of freed blocks would pin a third of the heap. The user's own settings come later, and win.
+    let mut tunables = OsString::from("glibc.malloc.tcache_count=0");
+    tunables.extend(std::env::var_os(GLIBC_TUNABLES).iter().flat_map(|users| [OsStr::new(":"), users]));
+    command.env(GLIBC_TUNABLES, tunables);
     // With it, `runc start` would wait for the container to notify systemd.
     command.env_remove("NOTIFY_SOCKET");
     // containerd reads this process's output to its end, so the server must not inherit it.

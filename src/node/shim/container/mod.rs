@@ -32,7 +32,7 @@ use crate::rootfs::Rootfs;
 use crate::runtime::{self, Call, Runtime};
 use crate::service::Shim;
 use crate::stdio::Endpoints;
-use crate::{log, syscalls, volumes, wire};
+use crate::{crun, log, syscalls, volumes, wire};
 
 /// For each step of cleaning up for which no caller sets a deadline.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,6 +59,9 @@ impl Container {
         let runtime_options = RuntimeOptions::of(&options);
         runtime_options.save(&bundle)?;
         context.wait(volumes::keep_restrictions(&bundle)).await??;
+        if crun::is_crun(runtime_options.program()) {
+            crun::relabel_spec(&bundle)?;
+        }
         bundle::remove(&bundle.join(bundle::DELETED))?;
         // containerd 2 runs no `start` for the containers of a sandbox, and 1.x needs the file after a rollback.
         if !bundle.join(bundle::ADDRESS).exists() {
