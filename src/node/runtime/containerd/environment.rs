@@ -13,7 +13,7 @@ const PREFIX: &str = "CONTAINERD_";
 const LOG_LEVEL: &str = "LOG_LEVEL";
 
 /// By how many percent containerd's heap grows between collections. Go's default is 100; runc's shim sets its own.
-const GC_PERCENT: &str = "50";
+const GC_PERCENT: &str = "20";
 /// Whoever sets one of them has chosen how Go collects garbage.
 const GC_VARIABLES: [&str; 2] = ["GOGC", "GOMEMLIMIT"];
 const GO_SETTINGS: &str = "GODEBUG";
