@@ -4,7 +4,7 @@
 //! may name it, as after the restore of a snapshot, or the directory that replaced it may be lost. A release lasts only
 //! half a minute, so the leader keeps looking at a node for as long as the node has old directories.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::{Provisioner, reclaim};
+use skiff_base::backoff::Backoff;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::identity::Identity;
 use skiff_client::volumes::Volume;
@@ -28,6 +29,8 @@ use skiff_volume_api::relocation::{expiring_directories, records};
 /// While a node has old directories, and while it has none.
 const PERIOD: Duration = Duration::from_secs(5);
 const IDLE_PERIOD: Duration = Duration::from_secs(3600);
+/// For a node that does not answer, and is not known to have old directories.
+const RETRY: Backoff = Backoff::new(PERIOD, Duration::from_secs(300));
 const PARALLEL_NODES_MAX: usize = 16;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,12 +56,39 @@ impl Verdict {
 }
 
 /// The result of one look at a node.
-#[derive(Default)]
 struct Look {
-    /// Whether the node has old directories, or did not say.
-    is_unfinished: bool,
+    finding: Finding,
     /// The paths that could not be erased, with the causes.
     failures: Vec<(String, String)>,
+}
+
+/// What the leader knows of a node's old directories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finding {
+    Present,
+    Absent,
+    /// The node has not answered this many times in a row.
+    Unanswered(u32),
+}
+
+impl Finding {
+    /// Combines this finding with that of the next look.
+    fn then(self, next: Self) -> Self {
+        match (self, next) {
+            // Its disk may be short, so the release must follow soon after the node answers again.
+            (Self::Present, Self::Unanswered(_)) => Self::Present,
+            (Self::Unanswered(before), Self::Unanswered(more)) => Self::Unanswered(before.saturating_add(more)),
+            _ => next,
+        }
+    }
+
+    fn next_look_in(self) -> Duration {
+        match self {
+            Self::Present => PERIOD,
+            Self::Absent => IDLE_PERIOD,
+            Self::Unanswered(times) => RETRY.delay(times),
+        }
+    }
 }
 
 impl Provisioner {
@@ -68,6 +98,7 @@ impl Provisioner {
         let mut queue = WorkQueue::default();
         let mut running = FuturesUnordered::new();
         let mut logged = HashSet::new();
+        let mut findings: HashMap<Key, Finding> = HashMap::new();
         loop {
             let now = self.cache.elapsed();
             while running.len() < PARALLEL_NODES_MAX {
@@ -78,10 +109,17 @@ impl Provisioner {
             let timer = queue.next_timer().filter(|_| running.len() < PARALLEL_NODES_MAX);
             tokio::select! {
                 changes = changes.next() => {
-                    changes.iter().flat_map(|(key, change)| nodes_to_look_at(key, change)).for_each(|node| queue.add(node));
+                    for node in changes.iter().flat_map(|(key, change)| nodes_to_look_at(key, change)) {
+                        // The backoff begins anew, because a node's tunnel may follow its readiness.
+                        if findings.get(&node) != Some(&Finding::Present) {
+                            findings.remove(&node);
+                        }
+                        queue.add(node);
+                    }
                 }
                 Some((node, look)) = running.next() => {
                     queue.done(&node);
+                    let before = findings.remove(&node).unwrap_or(Finding::Absent);
                     // A node that is not ready is queued again when it becomes ready.
                     let Some(look) = look else { continue };
                     for (path, why) in look.failures {
@@ -89,7 +127,9 @@ impl Provisioner {
                             tracing::warn!(node = node.name(), path, why, "cannot erase an old directory; retrying");
                         }
                     }
-                    queue.add_at(node, self.cache.elapsed() + if look.is_unfinished { PERIOD } else { IDLE_PERIOD });
+                    let finding = before.then(look.finding);
+                    findings.insert(node.clone(), finding);
+                    queue.add_at(node, self.cache.elapsed() + finding.next_look_in());
                 }
                 () = tokio::time::sleep(timer.map_or(IDLE_PERIOD, |at| at.saturating_sub(now))) => (),
             }
@@ -106,11 +146,12 @@ impl Provisioner {
             return (node, None);
         }
         let Ok(listed) = self.old_directories(node.name()).await else {
-            return (node, Some(Look { is_unfinished: true, ..Look::default() }));
+            return (node, Some(Look { finding: Finding::Unanswered(1), failures: Vec::new() }));
         };
 
+        let finding = if listed.is_empty() { Finding::Absent } else { Finding::Present };
+        let mut look = Look { finding, failures: Vec::new() };
         // The oldest comes first, and so goes first from a disk that is short.
-        let mut look = Look { is_unfinished: !listed.is_empty(), ..Look::default() };
         for old in listed {
             let Some(action) = self.action_for(node.name(), &old).await else { continue };
             let is_release = matches!(action, Action::ReleaseOld);
@@ -207,6 +248,22 @@ mod tests {
             seconds_left: 0,
         };
         verdict(&crate::testing::snapshot(&format!("node n1 ready\n{objects}")), "n1", &old)
+    }
+
+    #[test]
+    fn a_silent_node_is_asked_ever_more_rarely_unless_it_has_old_directories() {
+        let pauses = |mut finding: Finding, looks: [Finding; 8]| {
+            looks.map(|next| {
+                finding = finding.then(next);
+                finding.next_look_in().as_secs()
+            })
+        };
+        let mut looks = [Finding::Unanswered(1); 8];
+        assert_eq!(pauses(Finding::Absent, looks), [5, 10, 20, 40, 80, 160, 300, 300]);
+        assert_eq!(pauses(Finding::Present, looks), [5; 8]);
+
+        (looks[2], looks[5]) = (Finding::Present, Finding::Absent);
+        assert_eq!(pauses(Finding::Absent, looks), [5, 10, 5, 5, 5, 3_600, 5, 10]);
     }
 
     #[test]
