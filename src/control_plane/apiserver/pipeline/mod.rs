@@ -209,7 +209,7 @@ fn stored(objects: Vec<ObjectRef>) -> Result<ObjectRef, Status> {
     objects.into_iter().next().ok_or_else(|| Status::internal("the write has no object"))
 }
 
-fn deposed() -> Status {
+pub(super) fn deposed() -> Status {
     Status::new(Reason::ServiceUnavailable, "this server does not lead the cluster any more; try again")
 }
 

@@ -1,12 +1,15 @@
 //! `pods/binding` and `bindings`: assign an unbound pod to a node. Admission sees the Binding, not the pod's update.
 
+mod shortcut;
+
 use crate::pipeline::parts::Part;
 use crate::pipeline::resolved_request::ResolvedRequest;
-use crate::pipeline::{Api, metadata};
+use crate::pipeline::{Api, deposed, metadata};
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::{Answer, Call, Reason, Reply, Status, Target, Timestamp, Verb};
 use skiff_resources::Resource;
+use skiff_store::{Command, Outcome};
 
 pub async fn bind(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
     let mut binding = api.decode_as(&mut resolved, "v1", "Binding")?;
@@ -27,16 +30,32 @@ pub async fn bind(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, St
     let call = resolved.call;
     let target = Target { resource: "pods".into(), name: name.into(), subresource: "binding".into(), ..call.target };
     let update = ResolvedRequest::admitted(&api.registry, Call { target, verb: Verb::Update, ..call })?;
-    let now = api.now();
-    api.change(update, Part::Special("binding"), |_, update, pod| match obstacle(pod, &binding) {
-        Some(why) => Err(conflict(&update.resource, name, &why)),
-        None => Ok(bound(pod.clone(), &binding, now)),
-    })
-    .await
-    .map_err(|status| status.with_warnings(&resolved.warnings))?;
+    store(api, update, &binding).await.map_err(|status| status.with_warnings(&resolved.warnings))?;
 
     let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     Ok(Answer { reply: Reply::Success(done), warnings: resolved.warnings })
+}
+
+/// Updates the pod of an admitted Binding.
+async fn store(api: &Api, update: ResolvedRequest, binding: &Tree) -> Result<(), Status> {
+    let now = api.now();
+    let pod = api.state().get(&update.key()).filter(|_| !update.is_dry_run()).cloned();
+    if let Some(pod) = pod
+        && let Some(payload) = shortcut::bound(&pod, binding, now)
+    {
+        match api.propose(Command::update(pod.key().clone(), pod.revision(), payload)).await? {
+            Outcome::Committed { .. } => return Ok(()),
+            Outcome::Deposed { .. } => return Err(deposed()),
+            // The pod has changed meanwhile.
+            Outcome::Failed { .. } => (),
+        }
+    }
+
+    let changed = api.change(update, Part::Special("binding"), |_, update, pod| match obstacle(pod, binding) {
+        Some(why) => Err(conflict(&update.resource, update.name(), &why)),
+        None => Ok(bound(pod.clone(), binding, now)),
+    });
+    Box::pin(changed).await.map(drop)
 }
 
 /// Why the pod cannot be bound.
