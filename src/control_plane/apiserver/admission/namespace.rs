@@ -2,9 +2,9 @@
 
 use super::plugin::Plugin;
 use super::{Attributes, Operation};
-use skiff_object::pick::pick;
 use skiff_object::status::{Cause, Details};
 use skiff_object::tree::Tree;
+use skiff_object::view::Namespace;
 use skiff_object::{GroupResource, Status};
 
 const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
@@ -19,8 +19,7 @@ impl Plugin for NamespaceLifecycle {
         let namespace = on
             .get("namespaces", "", on.namespace)
             .ok_or_else(|| Status::not_found(&GroupResource::new("", "namespaces"), on.namespace))?;
-        let closing = namespace.meta().is_deleting()
-            || pick(&namespace.bytes(), "status.phase").is_some_and(|phase| phase == "Terminating");
+        let closing = namespace.meta().is_deleting() || namespace.view::<Namespace>().status.phase == "Terminating";
         if on.operation == Operation::Create && closing {
             return Err(terminating(on, object));
         }

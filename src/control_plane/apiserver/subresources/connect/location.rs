@@ -11,6 +11,7 @@ use crate::request::RequestLine;
 use skiff_base::address;
 use skiff_base::escape::encode;
 use skiff_object::tree::{Tree, TreePath};
+use skiff_object::view::Node;
 use skiff_object::{GroupResource, Key, ObjectRef, Reason, Status, Target};
 use skiff_store::{KeyRange, State};
 
@@ -52,7 +53,7 @@ impl Location {
     }
 }
 
-const KUBELET_PORT: i64 = 10_250;
+const KUBELET_PORT: i32 = 10_250;
 
 /// Resolves the backend. Returns `None` if there is no content yet.
 pub fn find(api: &Api, connect: Connect, line: &RequestLine) -> Result<Option<Location>, Status> {
@@ -213,13 +214,12 @@ pub fn at_node(api: &Api, node: &str, path: &str) -> Result<Location, Status> {
 
 /// Where a node's kubelet listens.
 fn kubelet_address(api: &Api, node: &str) -> Result<(String, u16), Status> {
-    let tree = get(api, "nodes", "", node)?.tree();
-    let port =
-        tree.int("status.daemonEndpoints.kubeletEndpoint.Port").filter(|port| *port != 0).unwrap_or(KUBELET_PORT);
-    let address = |kind: &str| {
-        tree.items("status.addresses").iter().find(|address| address.text("type") == kind).map(|a| a.text("address"))
+    let view = get(api, "nodes", "", node)?.view::<Node>();
+    let port = match view.status.daemon_endpoints.kubelet_endpoint.port {
+        0 => KUBELET_PORT,
+        port => port,
     };
-    let host = ["InternalIP", "ExternalIP", "Hostname"].iter().find_map(|kind| address(kind));
+    let host = ["InternalIP", "ExternalIP", "Hostname"].iter().find_map(|kind| view.address(kind));
     let host = host.ok_or_else(|| {
         Status::internal(format!("no preferred addresses found; known addresses: [] (node {node:?})"))
     })?;
