@@ -134,17 +134,25 @@ def kbench_command(plane: Plane, arguments: str) -> list[str]:
     return [os.environ["KBENCH"], "--kubeconfig", str(plane.kubeconfig), *arguments.split()]
 
 
-def measure_rates(bench: Bench, name: str, nodes: int) -> None:
-    column, pods = f"{name} {nodes}", bench.options.rate_pods
-    with bench.running(bench.plane(name)) as plane, contextlib.ExitStack() as stack:
-        plane.settle(bench.limit(10))
-        bench.report(column, "pod creates per second", bench.kbench(plane, f"--namespace created create-pods --count {pods}")["per_s"])
-
-        fakes = Process(kbench_command(plane, f"fake-nodes --count {nodes} --heartbeat"), plane.folder / "fakes.log", pipes=True)
-        stack.callback(fakes.kill)
+def scheduling_rate(bench: Bench, plane: Plane, nodes: int) -> float:
+    fakes = Process(kbench_command(plane, f"fake-nodes --count {nodes} --heartbeat"), plane.folder / "fakes.log", pipes=True)
+    try:
         fakes.read_line(bench.limit())
         plane.settle(bench.limit(10))
-        bench.report(column, "pods scheduled per second", bench.kbench(plane, f"schedule --pods {pods}")["bound_per_s"])
+        report = bench.kbench(plane, f"schedule --pods {bench.options.rate_pods}")
+        if report["bound"] < report["pods"]:
+            raise Failure(f"only {report['bound']} pods were bound")
+        return float(report["bound_per_s"])
+    finally:
+        fakes.kill()
+
+
+def measure_rates(bench: Bench, name: str, nodes: int) -> None:
+    column, pods = f"{name} {nodes}", bench.options.rate_pods
+    with bench.running(bench.plane(name)) as plane:
+        plane.settle(bench.limit(10))
+        bench.report(column, "pod creates per second", bench.kbench(plane, f"--namespace created create-pods --count {pods}")["per_s"])
+        bench.report(column, "pods scheduled per second", scheduling_rate(bench, plane, nodes))
 
 
 def add_two_servers(bench: Bench, stack: contextlib.ExitStack, first: Skiff) -> None:
@@ -530,8 +538,8 @@ def find_hollow() -> str:
     return str(ROOT / "target/release/skiff-hollow")
 
 
-def main() -> int:
-    options = parse_options()
+def prepare(options: argparse.Namespace) -> Bench:
+    """Builds the load generators, and starts the script again in an isolated network."""
     if options.logs:
         os.makedirs(options.logs, exist_ok=True)
     os.environ.update(KBENCH=find_kbench(), HOLLOW=find_hollow())
@@ -541,7 +549,11 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     # Without a fixed address, the bridge would change it with each agent.
     run("ip -batch -", f"link add br0 up address 02:00:00:00:00:fe type bridge\naddress add {ADDRESS}/24 dev br0")
-    bench = Bench(options, Path(tempfile.mkdtemp()))
+    return Bench(options, Path(tempfile.mkdtemp()))
+
+
+def main() -> int:
+    bench = prepare(parse_options())
     try:
         measure(bench)
     finally:
