@@ -1,7 +1,7 @@
 """Creates and changes Ingresses for ingress.sh, through its `kubectl proxy`.
 
     create ROUTES
-    change ROUTES SECONDS    prints changes per second, and the median and longest delay in ms
+    change ROUTES SECONDS RUN    prints changes per second, and the median and longest delay in ms
 """
 
 import json
@@ -41,13 +41,14 @@ def create(pool, routes):
     list(pool.map(lambda number: apply(number, f"r{number}.test"), range(routes)))
 
 
-def change(pool, routes, seconds):
+def change(pool, routes, seconds, run):
     started, count = time.monotonic(), min(routes, seconds * CHANGES_PER_SECOND)
 
     def step(number):
         time.sleep(max(0, started + number / CHANGES_PER_SECOND - time.monotonic()))
-        apply(number, f"changed{number}.test")
-        return delay_until_served(f"changed{number}.test") if number % 7 == 0 else None
+        host = f"run{run}-{number}.test"
+        apply(number, host)
+        return delay_until_served(host) if number % 7 == 0 else None
 
     delays = sorted(round(delay * 1000) for delay in pool.map(step, range(count)) if delay)
     print(round(count / (time.monotonic() - started)), delays[len(delays) // 2], delays[-1])
