@@ -23,8 +23,10 @@ use skiff_object::view::Reference;
 use skiff_sandbox::{Context, Endpoint, Kind, Service, Update};
 
 /// The ID is in the range that systemd and Debian leave unused, and that containers with 65,536 IDs have.
+///
+/// The main thread only accepts connections and talks to the parent. The server starts its own threads for all cores.
 pub static KIND: Kind =
-    Kind { program: "skiff-ingress", id: 65_520, uses_all_cores: true, files: &[HOSTS, RESOLV_CONF] };
+    Kind { program: "skiff-ingress", id: 65_520, uses_all_cores: false, files: &[HOSTS, RESOLV_CONF] };
 
 /// What does not change while a process runs.
 #[derive(Clone, Serialize, Deserialize)]
@@ -68,7 +70,7 @@ pub fn main() -> ExitCode {
 fn start(Context { scope, settings, memory }: Context) -> io::Result<Box<dyn Service>> {
     let settings: Settings = serde_json::from_value(settings)?;
     let server = Server::new(&scope, &settings.node, memory, Box::new(report));
-    Ok(Box::new(Proxy { settings: Arc::new(settings), tables: Tables::default(), listeners: Listeners::new(server) }))
+    Ok(Box::new(Proxy { settings: Arc::new(settings), tables: Tables::default(), listeners: Listeners::new(server)? }))
 }
 
 fn report(ObjectEvent { regarding, kind, reason, message, .. }: ObjectEvent) {

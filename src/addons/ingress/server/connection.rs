@@ -53,7 +53,7 @@ pub struct Connection {
 /// Where to relay a connection, and the bytes that were already read from it.
 type Relay = (Arc<Rule>, Vec<u8>);
 
-pub async fn serve(server: Arc<Server>, scope: Scope, stream: TcpStream, place: Arc<Place>) {
+pub async fn serve(server: Arc<Server>, scope: Scope, stream: std::net::TcpStream, place: Arc<Place>) {
     tokio::select! {
         biased;
         () = serve_until_done(server, scope, stream, place.clone()) => (),
@@ -61,7 +61,7 @@ pub async fn serve(server: Arc<Server>, scope: Scope, stream: TcpStream, place: 
     }
 }
 
-async fn serve_until_done(server: Arc<Server>, scope: Scope, stream: TcpStream, place: Arc<Place>) {
+async fn serve_until_done(server: Arc<Server>, scope: Scope, stream: std::net::TcpStream, place: Arc<Place>) {
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(server, stream, place))).await {
         Ok(Ok((connection, stream, None))) => http(Arc::new(connection), &scope, stream).await,
         Ok(Ok((connection, stream, Some(to)))) => tokio::select! {
@@ -75,9 +75,10 @@ async fn serve_until_done(server: Arc<Server>, scope: Scope, stream: TcpStream, 
 
 async fn handshake(
     server: Arc<Server>,
-    mut stream: TcpStream,
+    stream: std::net::TcpStream,
     place: Arc<Place>,
 ) -> io::Result<(Connection, Stream, Option<Relay>)> {
+    let mut stream = TcpStream::from_std(stream)?;
     let (mut peer, mut local) = (stream.peer_addr()?.ip().to_canonical(), stream.local_addr()?);
     local.set_ip(local.ip().to_canonical());
     let no_route = || io::Error::other("no route for the address or the server name");

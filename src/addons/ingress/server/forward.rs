@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use super::super::rule::{External, Policy, Protocol, Upstream};
 use super::body::{Download, RequestBody, Timeouts};
 use super::headers;
-use super::pool::{Lease, Pool};
+use super::pool::{Endpoint, Lease, Pool};
 use skiff_base::hex::hex;
 
 /// The header of RFC 8586, in which proxies list themselves.
@@ -139,7 +139,7 @@ async fn attempt(
     let (pinned, tls) = (pinned_endpoint(&endpoints, policy, request.headers()), upstream.tls.as_deref());
     let mut failure = ForwardError::NoEndpoints;
     for (number, address) in candidates(pool, upstream, &endpoints, pinned).take(policy.tries).enumerate() {
-        let endpoint = (address, upstream.protocol, tls.map(|tls| tls.id));
+        let endpoint = Endpoint::new(address, upstream.protocol, tls);
         // A retry takes a new connection: if one idle connection was stale, others may be.
         let mut sender = match (number == 0).then(|| pool.reuse(endpoint)).flatten() {
             Some(sender) => sender,

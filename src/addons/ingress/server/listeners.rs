@@ -12,8 +12,9 @@ use tokio::net::TcpListener;
 use super::super::owner::ACCEPT_FAILED;
 use super::super::settings::contains;
 use super::super::table::Table;
+use super::workers::Workers;
 use super::{Server, connection};
-use skiff_base::service::{OwnedScope, Scope};
+use skiff_base::service::{OwnedScope, Scope, compute};
 use skiff_transport::listener::Source;
 
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -23,6 +24,8 @@ const CONNECTION_BYTES: usize = 4 << 10;
 pub struct Listeners {
     server: Arc<Server>,
     ports: BTreeMap<u16, Port>,
+    workers: Arc<Workers>,
+    _working: OwnedScope,
 }
 
 struct Port {
@@ -31,8 +34,10 @@ struct Port {
 }
 
 impl Listeners {
-    pub fn new(server: Arc<Server>) -> Self {
-        Self { server, ports: BTreeMap::new() }
+    pub fn new(server: Arc<Server>) -> io::Result<Self> {
+        let working = server.scope.owned_child("workers");
+        let workers = Arc::new(Workers::start(&working, compute::cores())?);
+        Ok(Self { server, ports: BTreeMap::new(), workers, _working: working })
     }
 
     pub fn serve(&self, table: Table) {
@@ -44,9 +49,9 @@ impl Listeners {
         let listener = TcpListener::from_std(socket.into())?;
         let accepting = self.server.scope.owned_child("port");
         let connections = self.server.scope.child("clients");
-        let state = (self.server.clone(), connections.clone(), listener, port);
-        accepting.supervise_with("accept", state, |(server, scope, listener, port)| {
-            Box::pin(accept(server, scope, listener, *port))
+        let state = (self.server.clone(), self.workers.clone(), connections.clone(), listener, port);
+        accepting.supervise_with("accept", state, |(server, workers, scope, listener, port)| {
+            Box::pin(accept(server, workers, scope, listener, *port))
         });
 
         tracing::info!(port, "ingress is listening");
@@ -74,9 +79,11 @@ impl Listeners {
     }
 }
 
-async fn accept(server: &Arc<Server>, scope: &Scope, listener: &TcpListener, port: u16) {
+async fn accept(server: &Arc<Server>, workers: &Workers, scope: &Scope, listener: &TcpListener, port: u16) {
     loop {
-        let (stream, peer) = match listener.accept().await {
+        // The socket leaves this runtime, and joins that of its worker.
+        let accepted = listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address)));
+        let (stream, peer) = match accepted {
             Ok((stream, address)) => (stream, address.ip().to_canonical()),
             Err(error) => {
                 let message = format!("cannot accept connections on port {port}: {error}");
@@ -99,7 +106,6 @@ async fn accept(server: &Arc<Server>, scope: &Scope, listener: &TcpListener, por
         };
 
         server.accepted.notify_one();
-        #[expect(clippy::disallowed_methods, reason = "one connection")]
-        scope.spawn("connection", connection::serve(server.clone(), scope.child("client"), stream, place));
+        workers.spawn(scope, connection::serve(server.clone(), scope.child("client"), stream, place));
     }
 }

@@ -26,6 +26,7 @@ mod resolver;
 mod routing;
 mod tls;
 mod unserved;
+mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -20,7 +20,7 @@ use super::body::RequestBody;
 use super::connection::Stream;
 use super::liveness::{Unanswered, Watch, WatchedStream};
 use super::resolver::Resolver;
-use super::{Executor, HEAD_BYTES_MAX};
+use super::{Executor, HEAD_BYTES_MAX, workers};
 use skiff_base::service::Scope;
 use skiff_security::tls;
 use skiff_transport::{secure, tcp};
@@ -34,8 +34,15 @@ const STREAMS_MAX: usize = 64;
 /// As in ingress-nginx, the certificates of pods are not verified by default.
 static TLS: LazyLock<Option<ClientConfig>> = LazyLock::new(|| tls::unverified_client_config(None).ok());
 
-/// Requests share connections only if they have the same TLS settings.
-pub type Endpoint = (SocketAddr, Protocol, Option<Fingerprint>);
+/// Requests share connections only if they agree in all of this.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Endpoint {
+    /// The task of a connection runs on the worker that has opened it.
+    worker: usize,
+    address: SocketAddr,
+    protocol: Protocol,
+    tls: Option<Fingerprint>,
+}
 
 pub struct Pool {
     pub resolver: Resolver,
@@ -65,6 +72,12 @@ pub struct Lease {
     sender: Option<Sender>,
 }
 
+impl Endpoint {
+    pub fn new(address: SocketAddr, protocol: Protocol, tls: Option<&BackendTls>) -> Self {
+        Self { worker: workers::current(), address, protocol, tls: tls.map(|tls| tls.id) }
+    }
+}
+
 impl Pool {
     pub fn new(scope: Scope) -> Arc<Self> {
         Arc::new(Self {
@@ -89,7 +102,7 @@ impl Pool {
     }
 
     pub async fn connect(self: &Arc<Self>, endpoint: Endpoint, tls: Option<&BackendTls>) -> io::Result<Sender> {
-        let (address, protocol, _) = endpoint;
+        let Endpoint { address, protocol, .. } = endpoint;
         let (stream, watch) = WatchedStream::new(tcp(address).await?);
         self.unanswered.note_answer(address);
         let mut stream: Stream = Box::new(stream);

@@ -77,7 +77,8 @@ impl Proxy {
         let sink = events.clone();
         let sink = Box::new(move |event| sink.lock().push(event));
         let listeners =
-            Listeners::new(Server::new(&Scope::root("test"), "n1", ResidentMemory::unmeasured(MEMORY_BYTES), sink));
+            Listeners::new(Server::new(&Scope::root("test"), "n1", ResidentMemory::unmeasured(MEMORY_BYTES), sink))
+                .unwrap();
         let (memo, base, translation, reserved, ports, sent) = Default::default();
         let mut proxy = Self {
             listeners,
