@@ -21,6 +21,7 @@ pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 pub const CONFIGURATION_SNIPPET: &str = "configuration-snippet";
 pub const SERVER_SNIPPET: &str = "server-snippet";
 pub const AFFINITY_COOKIE: &str = "INGRESSCOOKIE";
+const REWRITE_TARGET: &str = "nginx.ingress.kubernetes.io/rewrite-target";
 const TRIES_MAX: usize = 10;
 const LOCATION: &str = "a URL or a path with known variables, such as $host and $request_uri";
 
@@ -53,6 +54,14 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether it has snippets, or names objects of Traefik. Both are read in a pass of their own.
+    pub fn has_parts_to_read(&self) -> bool {
+        self.configuration_snippet.is_some()
+            || self.server_snippet.is_some()
+            || !self.middlewares.is_empty()
+            || self.tls_options.is_some()
+    }
+
     /// Whether some clients may be kept out.
     pub fn has_guards(&self) -> bool {
         self.auth.is_required()
@@ -70,7 +79,7 @@ pub fn read(all: &StringMap, dialect: Dialect, chart: &Chart) -> (Options, Vec<P
     let (entry_points, further_entry_points, unknown_entry_point) = traefik::entry_points(&mut traefik, all, chart);
     let filters = filters(&mut nginx);
     // Also for an invalid target: the closed paths have to be the ones that were meant.
-    let rewrites = all.get(&format!("{PREFIX}rewrite-target")).is_some_and(|target| !target.trim().is_empty());
+    let rewrites = all.get(REWRITE_TARGET).is_some_and(|target| !target.trim().is_empty());
     let mut options = Options {
         dialect,
         filters,
@@ -158,23 +167,30 @@ fn policy(from: &mut Annotations<'_>, dialect: Dialect) -> Policy {
 }
 
 fn cors(from: &mut Annotations<'_>) -> Option<Cors> {
-    let origins = from.take_list("cors-allow-origin", |text| Ok(list(text).map(str::to_owned).collect()));
-    let origins: Vec<String> = origins.unwrap_or_else(|| vec!["*".into()]);
-    let mut value = |name, default| from.take(name, header).unwrap_or(HeaderValue::from_static(default));
-    let cors = Cors {
-        methods: value("cors-allow-methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS"),
-        headers: value(
-            "cors-allow-headers",
+    // All annotations are taken also without `enable-cors`, or they would count as unsupported.
+    let origins: Option<Vec<String>> =
+        from.take_list("cors-allow-origin", |text| Ok(list(text).map(str::to_owned).collect()));
+    let methods = from.take("cors-allow-methods", header);
+    let headers = from.take("cors-allow-headers", header);
+    let exposed = from.take("cors-expose-headers", header);
+    let allows_credentials = from.take("cors-allow-credentials", boolean);
+    let max_age_secs = from.take("cors-max-age", number);
+    if !from.take("enable-cors", boolean)? {
+        return None;
+    }
+
+    let origins = origins.unwrap_or_else(|| vec!["*".into()]);
+    Some(Cors {
+        methods: methods.unwrap_or(HeaderValue::from_static("GET, PUT, POST, DELETE, PATCH, OPTIONS")),
+        headers: headers.unwrap_or(HeaderValue::from_static(
             "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization",
-        ),
-        exposed: value("cors-expose-headers", ""),
+        )),
+        exposed: exposed.unwrap_or(HeaderValue::from_static("")),
         // ingress-nginx answers with a literal `*`, for which browsers refuse credentials.
-        allows_credentials: from.take("cors-allow-credentials", boolean).unwrap_or(true)
-            && origins.iter().all(|origin| origin != "*"),
-        max_age_secs: from.take("cors-max-age", number).unwrap_or(1_728_000),
+        allows_credentials: allows_credentials.unwrap_or(true) && origins.iter().all(|origin| origin != "*"),
+        max_age_secs: max_age_secs.unwrap_or(1_728_000),
         origins,
-    };
-    from.take("enable-cors", boolean)?.then_some(cors)
+    })
 }
 
 fn protocol(text: &str) -> Parsed<Protocol> {

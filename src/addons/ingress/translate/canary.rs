@@ -77,6 +77,9 @@ impl Translator<'_> {
 
     /// Takes the oldest canary for a path of `main`.
     pub(super) fn take_canary(&mut self, main: &Source, description: &str) -> Option<CanaryPath> {
+        if self.canaries.is_empty() {
+            return None;
+        }
         self.canaries.get_mut(&(main.namespace().to_owned(), description.to_owned()))?.pop_front()
     }
 

@@ -32,9 +32,10 @@ impl Translator<'_> {
         protocol: Option<Protocol>,
     ) -> Result<Arc<Upstream>, Problem> {
         let key = SERVICE.key(namespace, name);
-        let service = self.inputs.services.get::<Service>(&key).filter(|service| service.is_external_name());
-        let Some(service) = service.filter(|_| self.out.table.settings.allows_external_names) else {
-            return self.upstream(namespace, name, port, protocol);
+        let service = self.inputs.services.get::<Service>(&key);
+        let is_host = |service: &&Service| service.is_external_name() && self.out.table.settings.allows_external_names;
+        let Some(service) = service.as_deref().filter(is_host) else {
+            return self.upstream_of(key, service.as_deref(), port, protocol);
         };
         self.out.references.services.insert(key);
         let is_named = !port.name.is_empty();

@@ -19,6 +19,7 @@ use super::challenges::is_solver;
 use super::host_claims::implied_tls;
 use super::ingress_class::{self, Dialect};
 use super::limits::Limit;
+use super::snippets::HostSnippet;
 use super::traefik::{self, EntryPoints, PathMatcher, TLS_OPTIONS};
 use super::{Problem, Translator, guards};
 use skiff_object::kind::INGRESS;
@@ -31,7 +32,6 @@ const PATTERN_MARKS: [char; 4] = ['*', '(', '[', '{'];
 pub type Claims = HashMap<String, (Source, EntryPoints)>;
 
 /// The Ingresses of skiff's classes, the oldest first.
-#[derive(Default)]
 pub struct Served {
     canaries: Vec<Source>,
     others: Vec<(Source, Options)>,
@@ -72,8 +72,8 @@ impl Share {
 pub fn describe(host: &str, path: &IngressPath) -> String {
     let host = if host.is_empty() { "*" } else { host };
     match path.path_type.as_str() {
-        "Exact" => format!("path {host}{}", path.path),
-        _ => format!("prefix {host}{}", path.path.trim_end_matches('/')),
+        "Exact" => ["path ", host, &path.path].concat(),
+        _ => ["prefix ", host, path.path.trim_end_matches('/')].concat(),
     }
 }
 
@@ -106,7 +106,8 @@ fn meant_start(path: &IngressPath, dialect: Dialect) -> Option<String> {
 
 /// Whether one of the names in `spec.tls` is valid for `host`.
 fn has_tls(names: &HashSet<&str>, host: &str) -> bool {
-    names.contains(host) || host.split_once('.').is_some_and(|(_, rest)| names.contains(format!("*.{rest}").as_str()))
+    let parent = host.split_once('.').filter(|_| !names.is_empty());
+    names.contains(host) || parent.is_some_and(|(_, rest)| names.contains(["*.", rest].concat().as_str()))
 }
 
 impl Translator<'_> {
@@ -114,8 +115,9 @@ impl Translator<'_> {
     pub(super) fn served_ingresses(&mut self) -> Served {
         let classes = self.inputs.routes.list::<IngressClass>("");
         let state = self.routers.state.clone();
-        let mut served = Served::default();
-        for source in self.oldest_first(&[&INGRESS]) {
+        let sources = self.oldest_first(&[&INGRESS]);
+        let mut served = Served { canaries: Vec::new(), others: Vec::with_capacity(sources.len()) };
+        for source in sources {
             let Some(class) = ingress_class::serving_class(&source.object, &classes, &state) else {
                 // Nodes record no warnings.
                 let problem = self.inputs.addresses.and_then(|_| ingress_class::why_unserved(&source.object, &classes));
@@ -157,13 +159,13 @@ impl Translator<'_> {
     }
 
     pub(super) fn ingresses(&mut self, mut served: Served) {
-        let mut claims = Claims::new();
+        let mut claims = Claims::with_capacity(served.others.len());
         for source in &served.canaries {
             if let Some(_working) = self.enter(source) {
                 self.read_canary(source);
             }
         }
-        for (source, options) in &mut served.others {
+        for (source, options) in served.others.iter_mut().filter(|(_, options)| options.has_parts_to_read()) {
             if let Some(_working) = self.enter(source) {
                 self.read_snippets(source, options);
                 self.read_traefik_objects(source, options);
@@ -418,7 +420,9 @@ impl Translator<'_> {
     }
 
     fn ingress_filters(&mut self, source: &Source, options: &Options, host: &str, has_tls: bool) -> Vec<Filter> {
-        if let Some(cause) = self.closed_hosts.get(&(source.namespace().to_owned(), host.to_owned())) {
+        if !self.closed_hosts.is_empty()
+            && let Some(cause) = self.closed_hosts.get(&(source.namespace().to_owned(), host.to_owned()))
+        {
             let message = format!("{cause} is not supported, and applies to the whole host; {}", guards::CONSEQUENCE);
             self.warn(source, Problem("UnsupportedAnnotation", message));
             return vec![Filter::Respond(StatusCode::SERVICE_UNAVAILABLE)];
@@ -437,6 +441,14 @@ impl Translator<'_> {
             .flatten()
             .chain(options.filters.iter().cloned())
             .collect()
+    }
+
+    fn host_snippet(&self, source: &Source, host: &str) -> Option<&HostSnippet> {
+        // Most clusters have none, and the key would be allocated for each path.
+        if self.host_snippets.is_empty() {
+            return None;
+        }
+        self.host_snippets.get(&(source.namespace().to_owned(), host.to_owned()))
     }
 
     fn redirects_all_hosts(&self, options: &Options) -> bool {
@@ -458,7 +470,7 @@ impl Translator<'_> {
         }
 
         let protocol = options.protocol.or(service.protocol);
-        let of_host = self.host_snippets.get(&(source.namespace().to_owned(), host.to_owned()));
+        let of_host = self.host_snippet(source, host);
         let snippets = of_host.map(|known| &known.snippet).into_iter().chain(&options.policy.snippets.of_path);
         let answers_itself = filters.iter().any(Filter::is_redirect)
             || snippets.flat_map(|snippet| &snippet.block.steps).any(Step::answers_all);
@@ -484,7 +496,7 @@ impl Translator<'_> {
         policy.affinity_cookie = policy.affinity_cookie.or(service.affinity_cookie);
         if filters.iter().any(|filter| matches!(filter, Filter::Respond(_))) {
             policy.snippets = Snippets::default();
-        } else if let Some(known) = self.host_snippets.get(&(source.namespace().to_owned(), host.to_owned())) {
+        } else if let Some(known) = self.host_snippet(source, host) {
             policy.snippets.of_host = Some(known.snippet.clone());
             policy.idle_timeout = policy.idle_timeout.max(known.idle_timeout);
         }

@@ -173,10 +173,23 @@ impl Translator<'_> {
         wanted: &IngressPort,
         protocol: Option<Protocol>,
     ) -> Result<Arc<Upstream>, Problem> {
-        let missing = |why: &str| Problem("BackendNotFound", format!("Service {namespace}/{name} {why}"));
         let key = SERVICE.key(namespace, name);
+        let service = self.inputs.services.get::<Service>(&key);
+        self.upstream_of(key, service.as_deref(), wanted, protocol)
+    }
+
+    /// As [`Self::upstream`], for a Service that has been looked up already.
+    pub(super) fn upstream_of(
+        &mut self,
+        key: Key,
+        service: Option<&Service>,
+        wanted: &IngressPort,
+        protocol: Option<Protocol>,
+    ) -> Result<Arc<Upstream>, Problem> {
+        let missing =
+            |why: &str| Problem("BackendNotFound", format!("Service {}/{} {why}", key.namespace(), key.name()));
         self.out.references.services.insert(key.clone());
-        let service = self.inputs.services.get::<Service>(&key).ok_or_else(|| missing("does not exist"))?;
+        let service = service.ok_or_else(|| missing("does not exist"))?;
         if service.is_external_name() {
             return Err(missing("has type ExternalName, which is not allowed here: use an EndpointSlice"));
         }
@@ -192,6 +205,7 @@ impl Translator<'_> {
         if let Some(known) = self.upstreams.get(&id) {
             return Ok(known.clone());
         }
+        let (namespace, name) = (id.0.namespace(), id.0.name());
         let endpoints = endpoints(&self.inputs.services.slices_of_service(namespace, name), &port.name);
         let (service, sequence) = (name.into(), self.sequence());
         let upstream = Arc::new(Upstream { service, endpoints, external: None, protocol, tls: None, sequence });

@@ -22,6 +22,7 @@ use crate::traefik::chart::{Chart, WEB, WEBSECURE};
 
 pub const PREFIX: &str = "traefik.ingress.kubernetes.io/";
 pub const TLS_OPTIONS: &str = "router.tls.options";
+const TLS_SETTINGS: &str = "traefik.ingress.kubernetes.io/router.tls.";
 /// Traefik waits for a backend without any limit, and long polls rely on that.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -121,6 +122,9 @@ impl Translator<'_> {
 
     /// Opens the ports of the further entry points of an Ingress.
     pub(super) fn further_ports(&mut self, source: &Source, options: &Options) -> Vec<(u16, Frontend)> {
+        if options.further_entry_points.is_empty() {
+            return Vec::new();
+        }
         let tls_setting = format!("{PREFIX}router.tls");
         let mut annotations = source.object.meta().annotations.iter();
         let has_tls =
@@ -192,9 +196,8 @@ pub fn entry_points(
     let has = |name| names.is_empty() || names.contains(&name);
 
     // A router with any TLS setting ignores plain requests.
-    let tls_settings = format!("{PREFIX}router.tls.");
     let has_tls_settings =
-        all.iter().any(|(key, value)| key.to_lowercase().starts_with(&tls_settings) && !value.is_empty());
+        all.iter().any(|(key, value)| key.to_lowercase().starts_with(TLS_SETTINGS) && !value.is_empty());
     let needs_tls = from.take("router.tls", boolean).unwrap_or(has_tls_settings);
 
     let entry_points = match (has(WEB), has(WEBSECURE)) {
