@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::feed;
 use super::owner::ProxyOwner;
@@ -32,8 +33,9 @@ use skiff_object::view::gateway::{GATEWAY, GATEWAY_CLASS, Gateway, KINDS};
 use skiff_object::{Key, Kind, Options, Reason, Revision};
 use skiff_sandbox::{Children, Desired, Endpoint, Protocol};
 
-/// Changes within this time are applied together.
-const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// The pause after a translation is as long as the translation, within these bounds. Its changes are applied together.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// How long the first table waits for the Gateway API resources, and for its certificates.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -143,6 +145,7 @@ impl Setup {
         self.build(owner, &routes, &mut secrets, &mut memo).await;
         let _ = tokio::time::timeout(SYNC_TIMEOUT, secrets.synced()).await;
         loop {
+            let started = Instant::now();
             let had_policies = knows_policies(&self.policies.snapshot());
             let (state, references) = self.build(owner, &routes, &mut secrets, &mut memo).await;
             let served = Some(state.endpoints.iter().map(|endpoint| endpoint.address.port()).collect());
@@ -152,7 +155,8 @@ impl Setup {
             // Pods change all the time, and matter only in the few clusters that combine external names and policies.
             pod_changes =
                 references.has_closed_addresses.then(|| pod_changes.unwrap_or_else(|| self.cache.subscribe(&[&POD])));
-            tokio::time::sleep(UPDATE_INTERVAL_MIN).await;
+            // The process repeats each translation, and has to keep up.
+            tokio::time::sleep(started.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
             loop {
                 let policies_read = self.policies.until(|snap| knows_policies(snap).then_some(()));
                 let changes = tokio::select! {
