@@ -35,7 +35,7 @@ start_nginx() { # NAME WORKERS CONFIGURATION
 # load NAME PORT [PATH [HOST]]: appends the requests per second and the number of failures to the file NAME.rates.
 load() {
   local connections=64
-  [ "${3:-}" != 20MB ] || connections=8
+  [ "${3:-}" != 20MB ] || connections=16
   # The rate follows from the bytes, because a short run ends with many large answers incomplete.
   # OpenSSL's own defaults apply, since a machine may prefer curves whose handshakes take much of such a run.
   OPENSSL_CONF=/dev/null wrk -t1 -c$connections -d"${duration}s" --timeout 10s -s "$dir/report.lua" -H "Host: ${4:-localhost}" "https://localhost:$2/${3:-}" |
@@ -101,9 +101,11 @@ python3 benches/ingress_routes.py create "$routes"
 sleep 3
 row "the same, $routes routes" "$(pss)"
 for path in '' 30kB 20MB; do
-  for _ in $(seq "$runs"); do
-    load "nginx$path" 8443 "$path"
+  for run in $(seq "$runs"); do
+    # Neither proxy always runs first.
+    ((run % 2 == 0)) || load "nginx$path" 8443 "$path"
     load "skiff$path" 443 "$path"
+    ((run % 2 == 1)) || load "nginx$path" 8443 "$path"
   done
   row "answers of ${path:-5 bytes}: nginx" "$(rate "nginx$path")"
   row "  skiff" "$(rate "skiff$path")"

@@ -120,6 +120,10 @@ impl Service for Proxy {
         })
     }
 
+    fn ping(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.listeners.ping())
+    }
+
     fn listen(&mut self, endpoint: Endpoint, socket: OwnedFd) -> io::Result<()> {
         self.listeners.listen(endpoint.address.port(), socket)
     }

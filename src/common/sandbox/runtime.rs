@@ -53,6 +53,11 @@ pub trait Service: Send {
     fn drain(&mut self);
     fn has_clients(&self) -> bool;
     fn write_metrics(&self, page: &mut String);
+
+    /// Returns once all of the service's own threads have responded. The parent replaces a child that takes too long.
+    fn ping(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// Changes of the parent's [`super::Desired::entries`].
@@ -267,7 +272,10 @@ impl Child {
             }
             Message::Drain => self.drain(DRAIN_MAX),
             Message::File { path } => host_files::store(path, payload, ask_for_file),
-            Message::Ping => answer(Message::Ping.into()).await,
+            Message::Ping => {
+                self.service.ping().await;
+                answer(Message::Ping.into()).await;
+            }
             Message::Metrics => {
                 let mut page = String::new();
                 self.service.write_metrics(&mut page);

@@ -139,9 +139,9 @@ async fn attempt(
     let (pinned, tls) = (pinned_endpoint(&endpoints, policy, request.headers()), upstream.tls.as_deref());
     let mut failure = ForwardError::NoEndpoints;
     for (number, address) in candidates(pool, upstream, &endpoints, pinned).take(policy.tries).enumerate() {
-        let endpoint = Endpoint::new(address, upstream.protocol, tls);
+        let mut endpoint = Endpoint::new(address, upstream.protocol, tls);
         // A retry takes a new connection: if one idle connection was stale, others may be.
-        let mut sender = match (number == 0).then(|| pool.reuse(endpoint)).flatten() {
+        let mut sender = match (number == 0).then(|| pool.reuse(&mut endpoint)).flatten() {
             Some(sender) => sender,
             None => match Box::pin(connect_in_time(pool, address, policy, pool.connect(endpoint, tls))).await {
                 Ok(sender) => sender,

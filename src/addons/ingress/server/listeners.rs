@@ -40,6 +40,11 @@ impl Listeners {
         Ok(Self { server, ports: BTreeMap::new(), workers, _working: working })
     }
 
+    /// Returns once every worker has responded.
+    pub async fn ping(&self) {
+        self.workers.ping(&self.server.scope).await;
+    }
+
     pub fn serve(&self, table: Table) {
         self.server.budget.set_per_source_max(table.settings.connections_per_source_max);
         self.server.table.store(Arc::new(table));

@@ -37,8 +37,8 @@ static TLS: LazyLock<Option<ClientConfig>> = LazyLock::new(|| tls::unverified_cl
 /// Requests share connections only if they agree in all of this.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
-    /// The task of a connection runs on the worker that has opened it.
-    worker: usize,
+    /// The task of a connection runs on the worker that has opened it. With `None`, all workers use the connection.
+    worker: Option<usize>,
     address: SocketAddr,
     protocol: Protocol,
     tls: Option<Fingerprint>,
@@ -74,7 +74,7 @@ pub struct Lease {
 
 impl Endpoint {
     pub fn new(address: SocketAddr, protocol: Protocol, tls: Option<&BackendTls>) -> Self {
-        Self { worker: workers::current(), address, protocol, tls: tls.map(|tls| tls.id) }
+        Self { worker: Some(workers::current()), address, protocol, tls: tls.map(|tls| tls.id) }
     }
 }
 
@@ -89,9 +89,15 @@ impl Pool {
     }
 
     /// The most recently used connection that can take a request.
-    pub fn reuse(&self, endpoint: Endpoint) -> Option<Sender> {
+    ///
+    /// With many cores and backends, connections for each worker would overflow the pool. A pool that is half full
+    /// therefore makes further endpoints shared ones.
+    pub fn reuse(&self, endpoint: &mut Endpoint) -> Option<Sender> {
         let idle = &mut *self.lock();
-        let senders = idle.senders.get_mut(&endpoint)?;
+        if idle.count >= IDLE_MAX / 2 && !idle.senders.contains_key(endpoint) {
+            endpoint.worker = None;
+        }
+        let senders = idle.senders.get_mut(endpoint)?;
         let index = senders.iter().rposition(|(sender, _)| sender.is_ready())?;
         if let (Sender::Http2(shared, watch), was_used) = &mut senders[index] {
             *was_used = true;

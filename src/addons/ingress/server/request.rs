@@ -162,6 +162,7 @@ async fn proxy(
 
 /// Relays an upgraded connection, which still counts towards the limit of connections.
 async fn tunnel(connection: Arc<Connection>, client: OnUpgrade, backend: OnUpgrade) {
+    let _counted = super::workers::count_connection();
     let relay = async {
         if let Ok((client, backend)) = tokio::try_join!(client, backend) {
             let _ = skiff_transport::relay::bytes(TokioIo::new(client), TokioIo::new(backend)).await;
