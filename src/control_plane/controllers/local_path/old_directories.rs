@@ -109,19 +109,25 @@ impl Provisioner {
             let timer = queue.next_timer().filter(|_| running.len() < PARALLEL_NODES_MAX);
             tokio::select! {
                 changes = changes.next() => {
-                    for node in changes.iter().flat_map(|(key, change)| nodes_to_look_at(key, change)) {
-                        // The backoff begins anew, because a node's tunnel may follow its readiness.
-                        if findings.get(&node) != Some(&Finding::Present) {
-                            findings.remove(&node);
+                    for (key, change) in changes.iter() {
+                        for node in nodes_to_look_at(key, change) {
+                            // A move names the node. Otherwise the backoff begins anew, since a tunnel may follow the readiness.
+                            let has_directories = *key != node || findings.get(&node) == Some(&Finding::Present);
+                            findings.insert(node.clone(), if has_directories { Finding::Present } else { Finding::Absent });
+                            queue.add(node);
                         }
-                        queue.add(node);
                     }
                 }
                 Some((node, look)) = running.next() => {
                     queue.done(&node);
                     let before = findings.remove(&node).unwrap_or(Finding::Absent);
                     // A node that is not ready is queued again when it becomes ready.
-                    let Some(look) = look else { continue };
+                    let Some(look) = look else {
+                        if before == Finding::Present && self.cache.snapshot().object(&node).is_some() {
+                            findings.insert(node, before);
+                        }
+                        continue;
+                    };
                     for (path, why) in look.failures {
                         if logged.insert((node.clone(), path.clone())) {
                             tracing::warn!(node = node.name(), path, why, "cannot erase an old directory; retrying");
