@@ -20,7 +20,7 @@ SCHEDULING_NODES = 1000
 # The interval of a node's heartbeats.
 HEARTBEAT_SECS = 10
 # Hollow nodes have no kubelet. The server's first attempts to reach one follow each other closely, and are no part of the idle cost.
-WARM_UP_SECS = 25
+WARM_UP_SECS = 20
 
 
 def scheduling(bench: Bench, plane: Skiff) -> float:
@@ -67,7 +67,7 @@ def main() -> None:
     parser.add_argument("--rate-pods", type=int, default=5000, help="pods to schedule (%(default)s)")
     parser.add_argument("--idle-nodes", type=int, default=5000, help="hollow nodes (%(default)s)")
     parser.add_argument("--idle-pods", type=int, default=0, help="pods on all of them; 150,000 take minutes a run (%(default)s)")
-    parser.add_argument("--idle-seconds", type=float, default=HEARTBEAT_SECS, help="how long idle CPU is measured (%(default)s)")
+    parser.add_argument("--idle-seconds", type=float, default=3 * HEARTBEAT_SECS, help="how long idle CPU is measured (%(default)s)")
     parser.add_argument("--phase-seconds", type=float, default=900, help="timeout of each step (%(default)s)")
     parser.add_argument("--logs", metavar="DIR", help="keep the logs of all processes here")
     parser.set_defaults(minutes=sys.maxsize)
