@@ -16,7 +16,7 @@ STAGES = {"api": "API", "node": "nodes", "power": "power cuts"}
 
 # The following patterns match "PROGRAM TEST".
 # These tests simulate faults for long, pack releases, or start a cluster of their own for one feature of nodes.
-EXTRA = re.compile(r"^skiff_sim (seeds|disk|etcd|elections)_tests::|^power |^node (three|releases|bare|tunnel|nodes::\w+)::")
+EXTRA = re.compile(r"^skiff_sim (seeds|disk|etcd|elections|failover)_tests::|^power |^node (three|releases|bare|tunnel|nodes::\w+)::")
 # These tests need root, read bulk data, or wait for real timeouts.
 NOT_QUICK = re.compile(
     r"mounted_tests::|responses_to_changed_objects|(seeds|disk|etcd|refusals)_tests::|tests::(chaos|cluster|etcd)"
