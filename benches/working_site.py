@@ -40,7 +40,9 @@ def own_disk(folder: Path) -> Iterator[Callable[[], int]]:
     """Mounts a new ext4 on `folder`. Yields a function that returns the kB written to it, including its journal."""
     image = folder.with_suffix(".img")
     folder.mkdir(parents=True)
-    subprocess.run(["mkfs.ext4", "-q", "-b", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0", image, "2G"], check=True, stdout=sys.stderr)
+    # Otherwise the kernel would go on formatting during the measurement.
+    eager = "lazy_itable_init=0,lazy_journal_init=0"
+    subprocess.run(["mkfs.ext4", "-q", "-b", "4096", "-E", eager, image, "2G"], check=True, stdout=subprocess.DEVNULL)
     subprocess.run(["mount", "-o", "loop", image, folder], check=True)
     device = folder.stat().st_dev
 
