@@ -139,6 +139,8 @@ fn spawn_server(flags: &Flags, listener: UnixListener, options: &Options, events
     let mut tunables = OsString::from("glibc.malloc.tcache_count=0");
     tunables.extend(std::env::var_os(GLIBC_TUNABLES).iter().flat_map(|users| [OsStr::new(":"), users]));
     command.env(GLIBC_TUNABLES, tunables);
+    // It is meant for containerd. runc would collect garbage in each of its short calls.
+    command.env_remove("GOGC");
     // With it, `runc start` would wait for the container to notify systemd.
     command.env_remove("NOTIFY_SOCKET");
     // containerd reads this process's output to its end, so the server must not inherit it.
