@@ -247,7 +247,7 @@ const PURE: &[&str] = &[
     "src/node/network/policy/system_pod.rs",
     "src/node/tunnel/choice.rs",
     "src/addons/upgrade/controller/",
-    "src/backup/volume_api/",
+    "src/common/volume_api/",
     "src/backup/volume_backup/catalog.rs",
     "src/backup/volume_backup/retention.rs",
     "src/backup/volume_backup/schedule.rs",
