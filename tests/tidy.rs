@@ -130,7 +130,7 @@ const PURE: &[&str] = &[
     "src/common/base/work_queue.rs",
     "src/common/failover/",
     "src/common/object/",
-    "src/control_plane/resources/",
+    "src/common/resources/",
     "src/backup/snapshots/name.rs",
     "src/backup/recovery/choice.rs",
     "src/backup/recovery/remote.rs",
@@ -269,7 +269,7 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Not part of the program.
-const BUILD_SCRIPT: &str = "src/control_plane/resources/build.rs";
+const BUILD_SCRIPT: &str = "src/common/resources/build.rs";
 
 /// Files of a few lines more than this are two things.
 const LINES_MAX: usize = 800;

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Reads upstream's internal types, which some error messages show, into src/control_plane/resources/internal_types.txt.
+"""Reads upstream's internal types, which some error messages show, into src/common/resources/internal_types.txt.
 
-    tools/schemagen/internal_types.py KUBERNETES_TREE > src/control_plane/resources/internal_types.txt
+    tools/schemagen/internal_types.py KUBERNETES_TREE > src/common/resources/internal_types.txt
 
-src/control_plane/resources/internal_types.rs describes the format. Only facts: names and types of fields, in their order.
+src/common/resources/internal_types.rs describes the format. Only facts: names and types of fields, in their order.
 """
 import os, re, sys
 

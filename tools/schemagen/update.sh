@@ -25,7 +25,7 @@ generate() {
     python3 "$generators/$1" "$tree" >"$2.new"
     mv "$2.new" "$2"
 }
-generate internal_types.py src/control_plane/resources/internal_types.txt
+generate internal_types.py src/common/resources/internal_types.txt
 generate template.py src/control_plane/controllers/shared/template_types.txt
 python3 $generators/roles.py "$tree"
 SKIFF_REGENERATE=1 cargo test --quiet --test schemagen
