@@ -97,7 +97,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
             "src/node/kubelet/server/mod.rs",
             "src/node/network/",
             "src/common/restic/relay.rs",
-            "src/node/tunnel/relay.rs",
+            "src/common/tunnel/relay.rs",
         ],
     ),
     (
@@ -245,7 +245,7 @@ const PURE: &[&str] = &[
     "src/node/network/policy/services.rs",
     "src/node/network/policy/spoofing.rs",
     "src/node/network/policy/system_pod.rs",
-    "src/node/tunnel/choice.rs",
+    "src/common/tunnel/choice.rs",
     "src/addons/upgrade/controller/",
     "src/common/volume_api/",
     "src/backup/volume_backup/catalog.rs",
