@@ -13,7 +13,6 @@ import contextlib
 import json
 import os
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -24,9 +23,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from isolated import restart_isolated
+from local_server import Server
 
 ROOT = Path(__file__).resolve().parents[1]
-START_SECS_MAX = 60
 IDLE_SECS = 0.1
 
 
@@ -76,25 +75,10 @@ def can_count_instructions() -> bool:
 @contextlib.contextmanager
 def server(binary: str, *flags: str) -> Iterator[tuple[int, Path]]:
     """Yields the process ID and the directory of a ready server."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-
-    with tempfile.TemporaryDirectory() as name, open(f"{name}/log", "w") as log:
+    with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        command = [binary, "server", "--disable-agent", "--config", "/dev/null", "--data-dir", f"{folder}/data"]
-        command += ["--bind-address", "127.0.0.1", "--https-listen-port", str(port), "--write-kubeconfig", f"{folder}/kubeconfig"]
-        process = subprocess.Popen([*command, *flags], stdout=log, stderr=log)
-        try:
-            deadline = time.monotonic() + START_SECS_MAX
-            while "ready took=" not in (folder / "log").read_text():
-                if process.poll() is not None or time.monotonic() > deadline:
-                    sys.exit(f"{binary} does not start:\n{(folder / 'log').read_text()}")
-                time.sleep(0.05)
-            yield process.pid, folder
-        finally:
-            process.kill()
-            process.wait()
+        with Server(binary, folder / "data", flags, kubeconfig=folder / "kubeconfig").running() as process:
+            yield process.popen.pid, folder
 
 
 def wait_until_idle(pid: int) -> None:

@@ -18,7 +18,6 @@ import resource
 import socket
 import ssl
 import struct
-import subprocess
 import sys
 import tempfile
 import threading
@@ -28,6 +27,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from isolated import restart_isolated
+from local_server import Server
 
 CONNECTIONS = 4000
 THREADS_PER_INPUT = 4
@@ -204,19 +204,10 @@ def three_servers(binary: str, directory: Path) -> Iterator[Path]:
     with contextlib.ExitStack() as stack:
         first: list[str] = []
         for number in range(3):
-            with socket.create_server(("127.0.0.1", 0)) as free:
-                port = free.getsockname()[1]
-            data = directory / str(number)
-            flags = ["--disable-agent", "--config=/dev/null", "--token=hostile-benchmark", f"--node-name=s{number}", f"--data-dir={data}"]
-            flags += ["--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--https-listen-port={port}"]
-            flags += [f"--ready-file={data}.ready"]
-            server = subprocess.Popen([binary, "server", *flags, *first], stderr=subprocess.DEVNULL)
-            stack.callback(server.wait)
-            stack.callback(server.kill)
-            while not Path(f"{data}.ready").exists():
-                time.sleep(0.1)
-                assert server.poll() is None, "a server has ended"
-            first = first or [f"--server=https://127.0.0.1:{port}"]
+            flags = ["--token=hostile-benchmark", f"--node-name=s{number}", "--advertise-address=127.0.0.1", *first]
+            server = Server(binary, directory / str(number), flags)
+            stack.enter_context(server.running())
+            first = first or [f"--server=https://127.0.0.1:{server.port}"]
         yield directory / "0/skiff.yaml"
 
 

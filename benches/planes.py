@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from local_server import Server
+
 # The address at which the real agent reaches the server.
 ADDRESS = "192.0.2.1"
 PORT = 6443
@@ -173,12 +175,11 @@ class Skiff(Plane):
         self.flags = flags
 
     def start(self) -> None:
-        flags = f"--disable-agent --config /dev/null --data-dir {self.folder}/data --write-kubeconfig {self.kubeconfig}"
-        flags += f" --node-name server-{self.port} --https-listen-port {self.port} --advertise-address {ADDRESS}"
-        flags += f" --cluster-cidr {CLUSTER_CIDR} {self.flags}"
+        flags = f"--node-name server-{self.port} --advertise-address {ADDRESS} --cluster-cidr {CLUSTER_CIDR} {self.flags}"
         if self.joins:
             flags += f" --server https://{ADDRESS}:{self.joins.port} --token-file {self.joins.token}"
-        self.processes = [Process([self.binary, "server", *flags.split()], self.folder / "server.log")]
+        server = Server(self.binary, self.folder / "data", flags.split(), self.port, kubeconfig=self.kubeconfig, is_loopback_only=False)
+        self.processes = [Process(server.command(), self.folder / "server.log")]
         self.until_serves("/api/v1/namespaces/default/serviceaccounts/default")
 
 

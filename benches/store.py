@@ -10,15 +10,14 @@ import json
 import pathlib
 import random
 import re
-import socket
-import subprocess
 import sys
 import tempfile
 import time
 
 sys.dont_write_bytecode = True
 from isolated import restart_isolated
-from network import connect_as_admin, run, until
+from local_server import Server
+from network import connect_as_admin, run
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 CLIENTS = 8
@@ -26,33 +25,12 @@ CLIENTS = 8
 WORKLOADS = [("repeated updates", 400, 100, 4096), ("small objects", 16000, 3, 4096), ("large objects", 160, 5, 256 << 10)]
 
 
-class Server:
-    """A running server without a node."""
+def written_bytes(pid):
+    return int(re.search(r"\nwrite_bytes: (\d+)", pathlib.Path(f"/proc/{pid}/io").read_text())[1])
 
-    def __init__(self, binary, data):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.data, self.port = data, free.getsockname()[1]
-        flags = f"--disable-agent --config /dev/null --log-level error --bind-address 127.0.0.1 --https-listen-port {self.port}"
-        self.process = subprocess.Popen([binary, "server", "--data-dir", data, *flags.split()])
 
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-
-    def connect(self):
-        return connect_as_admin(self.data, "127.0.0.1", self.port, timeout=60)
-
-    def wait(self):
-        until("the server", lambda: call(self.connect(), "GET", "/readyz"), pause=0.01)
-
-    def written_bytes(self):
-        return int(re.search(r"\nwrite_bytes: (\d+)", pathlib.Path(f"/proc/{self.process.pid}/io").read_text())[1])
-
-    def cpu_seconds(self):
-        return sum(map(int, pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().split()[13:15])) / 100
+def cpu_seconds(pid):
+    return sum(map(int, pathlib.Path(f"/proc/{pid}/stat").read_text().split()[13:15])) / 100
 
 
 def call(connection, method, path, body=None):
@@ -66,7 +44,7 @@ def call(connection, method, path, body=None):
 
 def write(server, client, objects, rounds, size):
     """Writes random text, which LZ4 cannot compress."""
-    connection, rng = server.connect(), random.Random(client)
+    connection, rng = connect_as_admin(server.data, "127.0.0.1", server.port, timeout=60), random.Random(client)
     for is_update in map(bool, range(rounds)):
         for name in map(str, range(client, objects, CLIENTS)):
             body = {"metadata": {"name": name}, "data": {"key": base64.b64encode(rng.randbytes(size * 3 // 4)).decode()}}
@@ -74,14 +52,13 @@ def write(server, client, objects, rounds, size):
 
 
 def measure(binary, data, objects, rounds, size):
-    with Server(binary, data) as server, concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
-        server.wait()
+    server = Server(binary, data, ["--log-level=error"])
+    with server.running() as process, concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
         list(pool.map(lambda client: write(server, client, objects, rounds, size), range(CLIENTS)))
         time.sleep(2)  # for a checkpoint in progress
-        written, cpu = server.written_bytes() / (objects * rounds * size), server.cpu_seconds()
+        written, cpu = written_bytes(process.popen.pid) / (objects * rounds * size), cpu_seconds(process.popen.pid)
     used, started = run(f"du -sm {data}").split()[0], time.monotonic()
-    with Server(binary, data) as server:
-        server.wait()
+    with server.running():
         return f"{written:.2f} | {used} MiB | {cpu:.1f} s | {time.monotonic() - started:.2f} s"
 
 
@@ -90,8 +67,8 @@ def main(binaries):
     print("| workload | binary | bytes written per byte | disk use | CPU | restart |\n" + "| --- " * 6 + "|")
     for name, *workload in WORKLOADS:
         for binary in binaries:
-            with tempfile.TemporaryDirectory(prefix="skiff-bench-") as data:
-                print(f"| {name} | {binary} | {measure(binary, data, *workload)} |", flush=True)
+            with tempfile.TemporaryDirectory(prefix="skiff-bench-") as folder:
+                print(f"| {name} | {binary} | {measure(binary, pathlib.Path(folder, 'data'), *workload)} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -2,13 +2,14 @@
 
 import contextlib
 import os
-import socket
-import subprocess
+import signal
 import tempfile
 import time
+from pathlib import Path
 
 from isolated import restart_isolated
 from kubernetes import config
+from local_server import Server
 
 TIMEOUT_SECS = 60
 
@@ -25,24 +26,11 @@ def until(what, holds):
     return found
 
 
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
-
 @contextlib.contextmanager
 def running(*flags):
     """Runs a server in a temporary data directory, as the default of the `kubernetes` client."""
-    with tempfile.TemporaryDirectory() as folder, open(os.path.join(folder, "log"), "w+") as log:
-        command = [os.environ["SKIFF_BINARY"], "server", "--data-dir", folder, "--disable-agent", *flags]
-        command += ["--bind-address", "127.0.0.1", "--https-listen-port", str(free_port()), "--node-name", "clients"]
-        server = subprocess.Popen(command, stdout=log, stderr=log)
-        try:
-            until("a ready server", lambda: "server is ready" in open(log.name).read() or server.poll() is not None)
-            assert server.poll() is None, open(log.name).read()
-            config.load_kube_config(os.path.join(folder, "skiff.yaml"))
-            yield server
-        finally:
-            server.terminate()
-            server.wait(30)
+    with tempfile.TemporaryDirectory() as folder:
+        server = Server(os.environ["SKIFF_BINARY"], Path(folder, "data"), ["--node-name=clients", *flags])
+        with server.running(signal.SIGTERM) as process:
+            config.load_kube_config(str(server.data / "skiff.yaml"))
+            yield process.popen

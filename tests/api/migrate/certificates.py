@@ -3,10 +3,9 @@
 import base64
 import contextlib
 import json
-import os
 import shutil
 
-from common import Client, admin, etcd, free_port, main, make_certificate, process, server, server_args, skiff, skiff_fails, until, write
+from common import Client, admin, configure, etcd, free_port, main, make_certificate, server, skiff, skiff_fails, until, write
 
 
 def fingerprints(data):
@@ -48,7 +47,7 @@ def a_cluster_uses_the_cas_of_its_user(work):
     data = work / "data"
     tls = data / "server/tls"
     root = make_certificate(work / "root", "/CN=root", rsa=True)
-    start = [*server_args(data, free_port()), "--node-name=one"]
+    _, *start = configure(data, "--node-name=one").command()
     make_certificate(tls / "server-ca", "/CN=leaf", root, "CA:FALSE", rsa=True)
     skiff_fails("is not a CA", *start)
     shutil.copy(work / "root.crt", tls / "server-ca.crt")
@@ -93,10 +92,7 @@ class Cluster(contextlib.ExitStack):
     def restart(self, name):
         data, port, args, stack = self.work / name, self.ports[name], self.args[name], self.running[name]
         stack.close()
-        if "--witness" not in args:
-            return stack.enter_context(server(data, *args, port=port))
-        stack.enter_context(process(data.with_suffix(".log"), os.environ["SKIFF_BINARY"], *server_args(data, port), *args))
-        until("the witness is ready", lambda: admin(port, data).send("GET", "/readyz")[0] == 200)
+        stack.enter_context(server(data, *args, port=port))
 
     def accepts_writes(self, data):
         """Both servers do, with the credentials in data. One of them has to forward the request."""

@@ -5,8 +5,7 @@ import hashlib
 import http.client
 import json
 import os
-import random
-import socket
+import signal
 import sqlite3
 import ssl
 import subprocess
@@ -15,9 +14,9 @@ import tempfile
 import time
 from pathlib import Path
 
+from local_server import Server, free_port, running
+
 PATIENCE_SECS = 120
-# Below the ephemeral ports, which other tests would take while a server restarts.
-PORTS = iter(random.sample(range(12000, 30000), 200))
 
 
 def run(*args, stdin=b"", cwd=None):
@@ -50,12 +49,6 @@ def fingerprint(root):
     return {path: (path.stat().st_mtime_ns, path.is_file() and hashlib.sha256(path.read_bytes()).digest()) for path in root.rglob("*")}
 
 
-def free_port():
-    for port in PORTS:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
-
-
 def until(what, condition, tolerated=(OSError, http.client.HTTPException)):
     deadline, last = time.monotonic() + PATIENCE_SECS, None
     while time.monotonic() < deadline:
@@ -68,18 +61,8 @@ def until(what, condition, tolerated=(OSError, http.client.HTTPException)):
     raise TimeoutError(f"{what}: {last}")
 
 
-@contextlib.contextmanager
 def process(log, *args):
-    with open(log, "ab") as output:
-        child = subprocess.Popen([str(arg) for arg in args], stdout=output, stderr=output)
-    try:
-        yield child
-    except Exception:
-        print(log, log.read_text()[-3000:])
-        raise
-    finally:
-        child.terminate()
-        child.wait()
+    return running(args, log, signal.SIGTERM)
 
 
 class Client:
@@ -120,25 +103,19 @@ def admin(port, data):
     return Client(port, data / "server/tls/server-ca.crt", data / "server/tls/client-admin")
 
 
-def server_args(data, port):
+def configure(data, *args, port=None):
     if not (data / "config.yaml").exists():
         write(data / "config.yaml", "")
-    return ["server", "--config", data / "config.yaml", "--data-dir", data, "--disable-agent", "--https-listen-port", port,
-            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1"]
+    flags = ["--advertise-address=127.0.0.1", *args]
+    return Server(os.environ["SKIFF_BINARY"], data, flags, port or free_port(), config=data / "config.yaml")
 
 
 @contextlib.contextmanager
 def server(data, *args, port=None):
     """Runs skiff without a node, and yields its port."""
-    port = port or free_port()
-    (data / "skiff.yaml").unlink(missing_ok=True)
-    with process(data.with_suffix(".log"), os.environ["SKIFF_BINARY"], *server_args(data, port), *args) as child:
-        def is_ready():
-            assert child.poll() is None, "skiff has exited"
-            return (data / "skiff.yaml").exists() and admin(port, data).send("GET", "/readyz")[0] == 200
-
-        until("skiff is ready", is_ready)
-        yield port
+    configured = configure(data, *args, port=port)
+    with configured.running(signal.SIGTERM):
+        yield configured.port
 
 
 class Kine:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from .api import Api
+from .local_server import Process, Server
 from .part import Side
 
 ADDRESS = "192.0.2.1"
@@ -31,25 +32,6 @@ class Options:
     # Whole arguments, for `skiff server` and for upstream's kube-controller-manager.
     skiff_arguments: Sequence[str] = ()
     controller_arguments: Sequence[str] = ()
-
-
-class Exited(Exception):
-    """A program has ended that should run."""
-
-
-class Process:
-    def __init__(self, command: Sequence[str | Path], log: Path) -> None:
-        self.log = log
-        with log.open("a") as output:
-            self.popen = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-
-    def check(self) -> None:
-        if self.popen.poll() is not None:
-            raise Exited(f"{self.log} ends with status {self.popen.returncode}:\n{self.log.read_text(errors='replace')[-2000:]}")
-
-    def kill(self) -> None:
-        self.popen.kill()
-        self.popen.wait()
 
 
 @dataclass
@@ -104,13 +86,14 @@ def start_cluster(side: Side, folder: Path, options: Options) -> Cluster:
 
 def start_skiff(side: Side, cluster: Cluster, options: Options) -> None:
     folder = cluster.kubeconfig.parent
-    command = [str(side.skiff), "server", "--disable-agent", "--config=/dev/null", f"--data-dir={folder}/data", "--disable-snapshots"]
-    command += [f"--write-kubeconfig={cluster.kubeconfig}", f"--advertise-address={ADDRESS}", f"--disable={PACKAGED}"]
-    command += [f"--cluster-cidr={CLUSTER_CIDR}", f"--service-cidr={SERVICE_CIDR}"]
-    command += ["--disable-controller-manager"] * (not options.has_controllers) + ["--disable-scheduler"] * (not options.has_scheduler)
-    command += [f"--kube-apiserver-arg={flag}" for flag in options.api_flags]
+    flags = ["--disable-snapshots", f"--advertise-address={ADDRESS}", f"--disable={PACKAGED}"]
+    flags += [f"--cluster-cidr={CLUSTER_CIDR}", f"--service-cidr={SERVICE_CIDR}"]
+    flags += ["--disable-controller-manager"] * (not options.has_controllers) + ["--disable-scheduler"] * (not options.has_scheduler)
+    flags += [f"--kube-apiserver-arg={flag}" for flag in options.api_flags]
+    flags += options.skiff_arguments
 
-    cluster.processes.append(Process([*command, *options.skiff_arguments], folder / "skiff.log"))
+    server = Server(side.skiff, folder / "data", flags, PORT, kubeconfig=cluster.kubeconfig, is_loopback_only=False)
+    cluster.processes.append(Process(server.command(), folder / "skiff.log"))
     cluster.wait_until_serves("/readyz")
 
 

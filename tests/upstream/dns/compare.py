@@ -8,12 +8,15 @@ import collections
 import ipaddress
 import json
 import random
+import signal
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
+
+from local_server import Server, running
 
 ZONE = "default.svc.cluster.local"
 TYPES = ["A", "AAAA", "SRV", "TXT", "CNAME", "MX"]
@@ -115,15 +118,13 @@ def main() -> int:
         data, corefile = Path(folder, "data"), Path(folder, "Corefile")
         kubeconfig = data / "skiff.yaml"
         corefile.write_text(COREFILE.format(kubeconfig=kubeconfig))
-        processes = [subprocess.Popen([skiff, "server", f"--data-dir={data}", "--log-level=error"])]
+        server = Server(skiff, data, ["--log-level=error"], port=6443, is_loopback_only=False, has_node=True)
         try:
-            subprocess.run([skiff, "wait", f"--kubeconfig={kubeconfig}"], check=True)
-            processes.append(subprocess.Popen([coredns, "-conf", corefile], stdout=subprocess.DEVNULL))
-            return min(1, compare([one for objects, _ in cases for one in objects], queries, kubeconfig))
+            with server.running(signal.SIGTERM):
+                subprocess.run([skiff, "wait", f"--kubeconfig={kubeconfig}"], check=True)
+                with running([coredns, "-conf", corefile], Path(folder, "coredns.log")):
+                    return min(1, compare([one for objects, _ in cases for one in objects], queries, kubeconfig))
         finally:
-            for process in processes:
-                process.terminate()
-                process.wait()
             subprocess.run([skiff, "killall", f"--data-dir={data}"], check=False)
 
 

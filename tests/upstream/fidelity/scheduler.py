@@ -13,7 +13,6 @@ import json
 import random
 import re
 import signal
-import socket
 import ssl
 import subprocess
 import sys
@@ -21,13 +20,14 @@ import tempfile
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
 from isolated import restart_isolated
+from local_server import Server, running
 
 Json = dict[str, Any]
 # By pod, plugin and node.
@@ -234,20 +234,6 @@ class Api:
         return any(condition["type"] == "PodScheduled" for condition in self.call("GET", path)["status"].get("conditions", []))
 
 
-@contextmanager
-def running(command: list[str], log: Path) -> Iterator[None]:
-    with log.open("w") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output)
-    try:
-        yield
-    except Exception:
-        print(f"--- {log.name}\n{log.read_text()[-2000:]}", file=sys.stderr)
-        raise
-    finally:
-        process.kill()
-        process.wait()
-
-
 def wait(what: str, condition: Callable[..., bool], *args: str) -> None:
     deadline = time.monotonic() + 90
     while not condition(*args):
@@ -347,8 +333,6 @@ def run(args: argparse.Namespace, seed: int, disabled: list[Json], seen: Counter
     profiles = [{"plugins": {"multiPoint": {}}}, *(generator.profile() for _ in range(PROFILES - 1))]
     for profile in profiles:
         profile["plugins"]["multiPoint"]["disabled"] = disabled
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        port = unused.getsockname()[1]
 
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -357,13 +341,11 @@ def run(args: argparse.Namespace, seed: int, disabled: list[Json], seen: Counter
         stack.callback(extender.shutdown)
         ours, theirs = (write_config(folder, side, profiles, extender) for side in SIDES)
 
-        stack.enter_context(running([
-            args.skiff, "server", "--disable-agent", "--disable-controller-manager", f"--data-dir={folder / 'data'}",
-            "--bind-address=127.0.0.1", f"--https-listen-port={port}", f"--write-kubeconfig={folder / 'kubeconfig'}",
-            f"--scheduler-config={ours}", "--log-level=info,skiff_scheduler::cycle=trace",
-        ], folder / "skiff.log"))
-        wait("the server", (folder / "kubeconfig").exists)
-        api = Api(folder / "kubeconfig", port)
+        flags = ["--disable-controller-manager", f"--scheduler-config={ours}", "--log-level=info,skiff_scheduler::cycle=trace"]
+        # read_scores reads its log, skiff.log.
+        server = Server(args.skiff, folder / "skiff", flags, kubeconfig=folder / "kubeconfig")
+        stack.enter_context(server.running())
+        api = Api(folder / "kubeconfig", server.port)
         wait("the default namespace", lambda: any(one["metadata"]["name"] == "default" for one in api.call("GET", "namespaces")["items"]))
         residents = populate(api, generator)
         command = [args.kube_scheduler, f"--config={theirs}", "--secure-port=0", "--vmodule=schedule_one=10"]

@@ -10,7 +10,8 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from ..cluster import Cluster, Exited, Options, start_cluster, wait_until
+from ..cluster import Cluster, Options, start_cluster, wait_until
+from ..local_server import Exited
 from ..part import Json, Scenario, Side
 from .files import ACCEPTED, REFUSED, check_with_skiff, expand, verdict_of_log, write_files
 from .mock import URL, Mock

@@ -8,7 +8,8 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from ..cluster import ADDRESS, PORT, START_SECS_MAX, Cluster, Options, Process, start_cluster, wait_until
+from ..cluster import ADDRESS, PORT, START_SECS_MAX, Cluster, Options, start_cluster, wait_until
+from ..local_server import Process
 from ..part import Json, Scenario, Side
 from .files import ACCEPTED, REFUSED, check_with_skiff, expand, write_files
 from .mock import WITHOUT_IDENTITY

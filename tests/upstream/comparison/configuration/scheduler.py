@@ -5,7 +5,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from ..cluster import Exited, Options, start_cluster, wait_until
+from ..cluster import Options, start_cluster, wait_until
+from ..local_server import Exited
 from ..part import Json, Scenario, Side
 from .files import ACCEPTED, REFUSED, check_with_skiff, write_files
 from .units import seconds

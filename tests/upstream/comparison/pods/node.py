@@ -11,7 +11,8 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from ..cluster import ADDRESS, PORT, START_SECS_MAX, Cluster, Process, wait_until
+from ..cluster import ADDRESS, PORT, START_SECS_MAX, Cluster, wait_until
+from ..local_server import Process
 from ..mirror import Mirror
 from ..part import Json, Side
 from .containers import CGROUPS
