@@ -11,6 +11,7 @@ for program in containerd kubectl nginx traefik wrk curl busybox openssl python3
 done
 [ "${2:-}" = isolated ] || exec "$(dirname "$0")/../tools/lab/isolate" --network loopback bash "$0" "$binary" isolated
 cd "$(dirname "$0")/.."
+. tools/lab/local-server.sh
 runs=${RUNS:-5} duration=${DURATION:-2} routes=${ROUTES:-1000} address=192.0.2.1
 dir=$(mktemp -d)
 export KUBECONFIG=$dir/kubeconfig no_proxy='*' NO_PROXY='*'
@@ -20,10 +21,6 @@ row() { printf '| %-52s | %16s | %10s |\n' "$1" "$2" "${3:-}"; }
 pss() {
   for pid in "$server" $(pgrep -P "$server" '^skiff-'); do cat "/proc/$pid/smaps_rollup"; done |
     awk '/^Pss:/ { kib += $2 } END { printf "%.1f MiB", kib / 1024 }'
-}
-await() {
-  for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.1; done
-  tail "$dir/log" >&2; echo "timed out: $*" >&2; exit 1
 }
 start_nginx() { # NAME WORKERS CONFIGURATION
   # The isolation hides nginx's own directory in /var/lib.
@@ -74,9 +71,7 @@ start_nginx proxy "$(nproc)" "upstream backend { server $address:8000; keepalive
       proxy_pass http://backend; proxy_http_version 1.1; proxy_set_header Connection ''; proxy_set_header Host \$host;
       proxy_set_header X-Real-IP \$remote_addr; proxy_set_header X-Forwarded-For \$remote_addr; proxy_set_header X-Forwarded-Host \$host;
       proxy_set_header X-Forwarded-Port \$server_port; proxy_set_header X-Forwarded-Proto \$scheme; } }"
-: >"$dir/config.yaml"
-"$binary" server --config "$dir/config.yaml" --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-ip $address >>"$dir/log" 2>&1 &
-server=$!
+start_server "$dir" --node-ip $address
 await kubectl get --raw /apis/networking.k8s.io/v1/ingressclasses/skiff
 kubectl proxy --port 8001 >/dev/null &
 kubectl create secret tls web --cert "$dir/crt" --key "$dir/key" >/dev/null

@@ -6,14 +6,13 @@
 set -euo pipefail
 [ -n "${LAB_ISOLATED:-}" ] || exec "$(dirname "$0")/../tools/lab/isolate" "$0" "$@"
 cd "$(dirname "$0")/.."
+. tools/lab/local-server.sh
 binary=${1:-target/release/skiff}
 idle=${IDLE:-120}
 dir=$(mktemp -d)
 data=$dir/data
-kubeconfig=$dir/kubeconfig
-server=
 image=skiff.test/busybox:1
-export KUBECONFIG=$kubeconfig
+export KUBECONFIG=$dir/kubeconfig
 
 now() { date +%s.%N; }
 since() { awk -v a="$1" -v b="$(now)" 'BEGIN { printf "%.2f", b - a }'; }
@@ -23,11 +22,8 @@ cpu() { awk -v t="$(getconf CLK_TCK)" '{ print ($14 + $15) / t }' "/proc/$server
 written() { awk '/^write_bytes/ { print $2 }' "/proc/$server/io"; }
 rss() { awk '/^VmRSS/ { printf "%.1f MiB", $2 / 1024 }' "/proc/$server/status"; }
 
-start() {
-  "$binary" server --data-dir "$data" --write-kubeconfig "$kubeconfig" --https-listen-port 26443 --kubelet-port 21250 --node-name bench >>"$dir/log" 2>&1 &
-  server=$!
-}
-until_ready() { until curl -sk --max-time 1 https://127.0.0.1:26443/readyz 2>/dev/null | grep -q '^ok'; do sleep 0.01; done; }
+start() { start_server "$dir" --https-listen-port 26443 --kubelet-port 21250 --node-name bench; }
+until_ready() { until server_is_ready 26443; do sleep 0.01; done; }
 until_node() { until kubectl get node bench -o 'jsonpath={.status.conditions[?(@.type=="Ready")].status}' 2>/dev/null | grep -q True; do sleep 0.05; done; }
 
 row what measured budget

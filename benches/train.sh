@@ -8,6 +8,7 @@ set -eu
 unset KUBECONFIG $(env | sed -En 's/^((SKIFF|K3S|AWS)_[A-Z0-9_]*)=.*/\1/p')
 
 binary=$1
+. "$(dirname "$0")/../tools/lab/local-server.sh"
 export TRAIN_PERCENT="${TRAIN_PERCENT:-100}"
 dir=$(mktemp -d)
 port=$((20000 + $$ % 10000))
@@ -20,19 +21,13 @@ trap 'exit 1' INT TERM
 start() {
     own=$dir/$1 own_port=$((port + $1))
     shift
-    "$binary" server --disable-agent --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --https-listen-port "$own_port" \
-        --node-name "server-$own_port" --data-dir "$own" --write-kubeconfig "$own.kubeconfig" --config /dev/null "$@" >"$own.log" 2>&1 &
-    servers="$! $servers"
-
-    tries=0
-    until [ -s "$own.kubeconfig" ] && curl -sk --max-time 1 "https://127.0.0.1:$own_port/readyz" | grep -q '^ok'; do
-        tries=$((tries + 1))
-        if [ $tries -gt 600 ] || ! kill -0 $!; then cat "$own.log"; exit 1; fi
-        sleep 0.2
-    done
+    start_server "$own" --disable-agent --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --https-listen-port "$own_port" \
+        --node-name "server-$own_port" "$@"
+    servers="$server $servers"
+    await server_is_ready "$own_port"
 }
 
-key() { sed -n "s/^ *$1: //p" "$dir/0.kubeconfig" | head -n 1 | base64 -d >"$dir/$1"; }
+key() { sed -n "s/^ *$1: //p" "$dir/0/kubeconfig" | head -n 1 | base64 -d >"$dir/$1"; }
 ask() { curl -s --max-time 20 --cacert "$dir/certificate-authority-data" --cert "$dir/client-certificate-data" --key "$dir/client-key-data" "$@"; }
 start 0
 for name in certificate-authority-data client-certificate-data client-key-data; do key $name; done
@@ -111,7 +106,7 @@ done
 ask "$url$core/pods?limit=1&fieldSelector=spec.nodeName!=" | grep -q nodeName || { echo "no pod was scheduled" >&2; exit 1; }
 
 # With three servers, writes are replicated.
-for number in 1 2; do start $number --server "$url" --token-file "$dir/0/server/token"; done
+for number in 1 2; do start $number --server "$url" --token-file "$dir/0/data/server/token"; done
 many 1500 32 POST $core/pods $json "$pod"
 many 1500 32 PUT $core/configmaps/NAME $json "$config"
 

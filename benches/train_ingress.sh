@@ -5,6 +5,7 @@
 # changes nothing on the machine. Without unshare, ip or user namespaces, the proxy stays untrained.
 set -eu
 binary=$1
+. "$(dirname "$0")/../tools/lab/local-server.sh"
 if [ "${2:-}" != isolated ]; then
     # In a user namespace, root cannot pass through the closed home of the user who called sudo, but it keeps its directory.
     case $binary in "$PWD"/*) binary=.${binary#"$PWD"} ;; esac
@@ -29,17 +30,10 @@ trap stop EXIT
 trap 'exit 1' INT TERM
 export KUBECONFIG="$dir/kubeconfig" no_proxy='*' NO_PROXY='*'
 
-await() {
-    for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.2; done
-    tail "$dir/log" >&2
-    exit 1
-}
-
 ip link set lo up
 ip address add $address/32 dev lo
-"$binary" server --config /dev/null --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-name train --node-ip $address \
-    --container-runtime-endpoint "$dir/absent.sock" --flannel-backend none >"$dir/log" 2>&1 &
-pids=$!
+start_server "$dir" --node-name train --node-ip $address --container-runtime-endpoint "$dir/absent.sock" --flannel-backend none
+pids=$server
 # Only the profiles of the server and its children count.
 export LLVM_PROFILE_FILE=/dev/null
 await "$binary" kubectl get ingressclass skiff

@@ -9,6 +9,7 @@ set -euo pipefail
 [ "$1" = isolated ] || exec "$(dirname "$0")/../../../tools/lab/isolate" --network loopback bash "$0" isolated "$@"
 binary=$(realpath "$2") suite=$(realpath "$3") echo=$4 server=
 shift 4
+. "$(dirname "$0")/../../../tools/lab/local-server.sh"
 dir=$(mktemp -d -t skiff-gateway-XXXXXX)
 export KUBECONFIG=$dir/kubeconfig no_proxy='*' NO_PROXY='*'
 
@@ -19,11 +20,6 @@ stop() {
   rm -rf "$dir"
 }
 trap stop EXIT
-
-await() {
-  for _ in $(seq 120); do "$@" >/dev/null 2>&1 && return; sleep 1; done
-  tail "$dir/log" >&2; echo "timed out: $*" >&2; exit 1
-}
 
 # One image under all names that the suite's manifests use. Its DNS server is only for UDPRoutes, but has to be ready.
 mkdir -p "$dir/data/agent/images"
@@ -41,9 +37,7 @@ ip link set peer0 up
 ip address add 192.0.2.1/24 dev eth0
 ip route add default dev eth0
 echo 'nameserver 192.0.2.1' >"$dir/resolv.conf"
-"$binary" server --config /dev/null --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-ip 192.0.2.1 \
-  --resolv-conf "$dir/resolv.conf" --servicelb-pool 192.0.2.100-192.0.2.200 >"$dir/log" 2>&1 &
-server=$!
+start_server "$dir" --node-ip 192.0.2.1 --resolv-conf "$dir/resolv.conf" --servicelb-pool 192.0.2.100-192.0.2.200
 await kubectl get --raw /apis/gateway.networking.k8s.io/v1/referencegrants
 await kubectl annotate gatewayclass skiff skiff.io/address-pool=default
 if [ -n "${DEFINITIONS:-}" ]; then kubectl apply --server-side -f "$DEFINITIONS"; else set -- -allow-crds-mismatch "$@"; fi
