@@ -8,7 +8,8 @@ use nix::sys::signal::Signal;
 use skiff_harness::cluster::node;
 use skiff_harness::command::{outcome, output, printed, run};
 pub use skiff_harness::image::IMAGE;
-use skiff_harness::process::{Process, tail};
+use skiff_harness::process::tail;
+use skiff_harness::server::Instance;
 use skiff_harness::wait::Wait;
 use skiff_harness::{binary, require_root};
 
@@ -27,7 +28,7 @@ pub fn with_slowdown(argument: &str) -> String {
 
 pub struct Cluster {
     dir: tempfile::TempDir,
-    server: Option<Process>,
+    server: Instance,
     kubectl: String,
     namespace: String,
 }
@@ -36,9 +37,11 @@ impl Cluster {
     pub fn start() -> Self {
         require_root();
         let dir = tempfile::tempdir().unwrap();
+        let mut server = Instance::new(dir.path(), "walker", 26443);
+        server.has_node = true;
 
         let kubectl = std::env::var("KUBECTL").unwrap_or_else(|_| "kubectl".into());
-        let mut cluster = Self { dir, server: None, kubectl, namespace: "default".into() };
+        let mut cluster = Self { dir, server, kubectl, namespace: "default".into() };
         cluster.launch();
         cluster.wait("the node to be Ready", |cluster| {
             cluster.try_kubectl("get nodes -o jsonpath={.items[*].status.conditions[?(@.type=='Ready')].status}")
@@ -50,31 +53,17 @@ impl Cluster {
 
     /// Starts the server with the existing data directory.
     pub fn launch(&mut self) {
-        let mut command = Command::new(binary());
-        command
-            .args(["server", "--https-listen-port", "26443", "--kubelet-port", "21250", "--node-name", "walker"])
-            .arg("--data-dir")
-            .arg(self.data_dir())
-            .arg("--write-kubeconfig")
-            .arg(self.kubeconfig());
-        self.server = Some(Process::logged(&mut command, &self.log()));
+        let command = self.server.command(Command::new(binary()), &["--kubelet-port=21250".to_owned()]);
+        self.server.spawn(command);
     }
 
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
-        drop(self.server.take().expect("a running server"));
+        self.server.kill();
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.dir.path().join("data")
-    }
-
-    fn kubeconfig(&self) -> PathBuf {
-        self.dir.path().join("kubeconfig")
-    }
-
-    fn log(&self) -> PathBuf {
-        self.dir.path().join("skiff.log")
+        self.server.data_dir.clone()
     }
 
     pub fn scratch(&self, name: &str) -> PathBuf {
@@ -99,7 +88,7 @@ impl Cluster {
 
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.kubectl);
-        command.arg("--kubeconfig").arg(self.kubeconfig()).args(["--namespace", &self.namespace]);
+        command.arg("--kubeconfig").arg(self.server.kubeconfig()).args(["--namespace", &self.namespace]);
         command.args(args.iter().copied().map(with_slowdown));
         command.env("HOME", self.dir.path());
         command
@@ -154,16 +143,16 @@ impl Cluster {
         for line in ["get pods -o wide", "get events"] {
             println!("--- kubectl {line}\n{}", printed(&self.output(line, None)));
         }
-        println!("--- the server's log\n{}", tail(&self.log(), 30));
+        println!("--- the server's log\n{}", tail(&self.server.log(), 30));
     }
 
     /// Stops the server, then cleans up its containers with `skiff-killall.sh`.
     pub fn stop(mut self) {
-        if let Some(server) = self.server.take() {
+        if let Some(server) = self.server.process.take() {
             server.stop(Signal::SIGTERM);
         }
         if let Ok(keep) = std::env::var("E2E_KEEP_LOG") {
-            let _ = fs::copy(self.log(), keep);
+            let _ = fs::copy(self.server.log(), keep);
         }
         assert!(node::kill_all(&self.data_dir(), Command::new("sh")), "killall failed");
     }

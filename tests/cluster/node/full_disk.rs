@@ -8,13 +8,13 @@ use std::process::Command;
 use nix::mount::{MntFlags, MsFlags};
 use skiff_harness::binary;
 use skiff_harness::process::Process;
+use skiff_harness::server::Instance;
 use skiff_harness::wait::Wait;
 
 /// A server whose data directory is a small tmpfs.
 struct Server {
     dir: tempfile::TempDir,
-    port: u16,
-    process: Option<Process>,
+    instance: Instance,
 }
 
 impl Server {
@@ -22,25 +22,24 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         let mounted = nix::mount::mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=128m"));
         mounted.expect("this test needs root");
-        let port = skiff_base::test_port::reserve();
-        Self { dir, port, process: None }
+        let instance = Instance::new(dir.path(), "full", skiff_base::test_port::reserve());
+        Self { dir, instance }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+        self.instance.data_dir.join(name)
     }
 
     fn start(&mut self, args: &[&str]) {
-        let mut command = Command::new(binary());
-        command.args(["server", "--disable-agent", "--bind-address=127.0.0.1", "--node-name=full"]).args(args);
-        command.arg(format!("--https-listen-port={}", self.port)).arg("--data-dir").arg(self.dir.path());
+        let mut command = self.instance.command(Command::new(binary()), &[]);
+        command.arg("--bind-address=127.0.0.1").args(args);
         // The log is on a full disk too.
         command.stderr(File::options().write(true).open("/dev/full").unwrap());
-        self.process = Some(Process::spawn(&mut command));
+        self.instance.process = Some(Process::spawn(&mut command));
     }
 
     fn kill(&mut self) {
-        self.process = None;
+        self.instance.process = None;
     }
 
     fn fill(&self) {
@@ -50,7 +49,7 @@ impl Server {
 
     fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
         Wait::secs(60).every_ms(100).block_until(what, || {
-            assert_eq!(self.process.as_mut().unwrap().exit_status(), None, "the server ended before: {what}");
+            assert_eq!(self.instance.process.as_mut().unwrap().exit_status(), None, "the server ended before: {what}");
             is_so(self)
         });
     }
@@ -58,7 +57,7 @@ impl Server {
     fn until_kubectl(&mut self, args: &str) {
         self.until(args, |server| {
             let mut command = Command::new(binary());
-            command.arg("kubectl").args(args.split(' ')).env("KUBECONFIG", server.path("skiff.yaml"));
+            command.arg("kubectl").args(args.split(' ')).env("KUBECONFIG", server.instance.kubeconfig());
             command.output().unwrap().status.success()
         });
     }

@@ -1,4 +1,4 @@
-//! The files, address and process of a server without an agent. The test chooses its disk and its network.
+//! The files, address and process of a server. The test chooses its disk and its network.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,6 +22,8 @@ pub struct Instance {
     pub config: PathBuf,
     pub host: String,
     pub port: u16,
+    /// The server runs an agent too. False at first.
+    pub has_node: bool,
     pub process: Option<Process>,
 }
 
@@ -39,13 +41,18 @@ impl Instance {
             config,
             host: "127.0.0.1".to_owned(),
             port,
+            has_node: false,
             process: None,
         }
     }
 
     /// Adds the arguments that run this server, and `flags`, to a command for the program.
     pub fn command(&self, mut program: Command, flags: &[String]) -> Command {
-        program.args(["server", "--disable-agent", "--node-name", &self.name]).args(flags);
+        program.args(["server", "--node-name", &self.name]);
+        if !self.has_node {
+            program.arg("--disable-agent");
+        }
+        program.args(flags);
         program.arg("--data-dir").arg(&self.data_dir);
         program.arg("--write-kubeconfig").arg(self.kubeconfig());
         program.args(["--https-listen-port", &self.port.to_string()]);
