@@ -290,7 +290,7 @@ impl Setup {
             version: skiff_base::version::VERSION.into(),
             host_resolv_conf: node.resolv_conf.clone().unwrap_or_else(resolv_conf),
             children: self.children.clone(),
-            has_external_cni: self.network.backend == overlay::Backend::None,
+            has_external_cni: self.network.backend == skiff_settings::Backend::None,
             problems,
         }
     }
@@ -381,7 +381,7 @@ impl NetworkPlan {
     }
 
     fn has_external_cni(&self) -> bool {
-        self.overlay.backend == overlay::Backend::None
+        self.overlay.backend == skiff_settings::Backend::None
     }
 
     /// Sets up the network, with retries. `failure` is the last error, for the node's Ready condition.

@@ -387,7 +387,8 @@ pub mod network {
     }
     pub mod netlink {
         pub use skiff_network::netlink::{KnownRoute, Links, Mac, NetlinkError, OwnAddress, Route, Vxlan, in_namespace,
-            vxlan_overhead, with_netlink};
+            with_netlink};
+        pub use skiff_settings::vxlan_overhead;
         pub mod monitor { pub use skiff_network::netlink::monitor::start; }
         pub mod wireguard { pub use skiff_network::netlink::wireguard::{Device, Key, Tunnel, Wireguard}; }
     }
@@ -402,7 +403,8 @@ pub mod network {
         pub mod testing { pub use skiff_network::nft::testing::written; }
     }
     pub mod overlay {
-        pub use skiff_network::overlay::{Api, Backend, Config, LinkNames, is_private, pod_cidrs, pod_mtu, pod_mtu_after,
+        pub use skiff_settings::Backend;
+        pub use skiff_network::overlay::{Api, Config, LinkNames, is_private, pod_cidrs, pod_mtu, pod_mtu_after,
             start, withdraw};
     }
     pub mod policy {

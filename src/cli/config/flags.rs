@@ -18,8 +18,8 @@ use super::values::{
 };
 use crate::components;
 use skiff_base::telemetry::{LogFormat, LogLevel};
-use skiff_network::overlay::Backend;
 use skiff_network::proxy::model::NodePortAddress;
+use skiff_settings::Backend;
 
 /// Kubernetes in one binary
 #[derive(Debug, Parser)]

@@ -9,7 +9,7 @@ use clap::{Args, CommandFactory, Subcommand};
 use super::flags::Cli;
 use super::merge::boolean;
 use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, local};
-use skiff_network::overlay::Backend;
+use skiff_settings::Backend;
 
 /// In the data directory. A server or agent locks it with `fcntl` while it runs: unlike `flock`, that can be tested
 /// without getting in the way of a start.

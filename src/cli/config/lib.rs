@@ -48,7 +48,6 @@ mod volume_backups;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -68,7 +67,8 @@ use skiff_apiserver::settings::Limits;
 use skiff_backup as backup;
 use skiff_base::telemetry::LogSettings;
 use skiff_base::text;
-use skiff_network::overlay::Backend;
+pub use skiff_settings::NetworkConfig;
+use skiff_settings::{Backend, nth_address};
 use skiff_store::Endpoint;
 use values::{NodeLabel, NodeTaint, SecretText, ServerUrl};
 
@@ -195,22 +195,6 @@ pub struct DatastoreConfig {
     pub prefix: String,
 }
 
-/// Networks and names of the cluster; the same on all servers.
-#[derive(Clone, Debug, PartialEq)]
-pub struct NetworkConfig {
-    /// One network, or one of each address family.
-    pub cluster_cidrs: Vec<IpNet>,
-    pub service_cidrs: Vec<IpNet>,
-    pub node_ports: RangeInclusive<u16>,
-    pub cluster_dns: Vec<IpAddr>,
-    pub cluster_domain: String,
-    pub backend: Backend,
-    /// Enforce network policies. Ignored with another CNI plugin.
-    pub has_policies: bool,
-    /// Pods leave the cluster with their node's address even if their own are global.
-    pub masquerades_ipv6: bool,
-}
-
 /// Configuration of `skiff agent`.
 #[derive(Debug)]
 pub struct AgentConfig {
@@ -261,13 +245,6 @@ pub struct NodeConfig {
     pub logging: skiff_kubelet::logs::history::Config,
     /// Also holds every newer setting; read it with [`Self::settings`].
     pub containment: settings::NodeSettings,
-}
-
-impl NetworkConfig {
-    /// Cluster IP of the `kubernetes` service: the first address of the first service CIDR.
-    pub fn api_service_ip(&self) -> IpAddr {
-        nth_address(&self.service_cidrs[0], 1)
-    }
 }
 
 /// Parses the command line. `--help` and `--version` are returned as errors, which clap prints.
@@ -641,13 +618,6 @@ fn one_of_each_family(flag: &str, networks: &[IpNet]) -> Result<()> {
         );
     }
     Ok(())
-}
-
-fn nth_address(network: &IpNet, n: u32) -> IpAddr {
-    match network.network() {
-        IpAddr::V4(base) => Ipv4Addr::from(u32::from(base) + n).into(),
-        IpAddr::V6(base) => std::net::Ipv6Addr::from(u128::from(base) + u128::from(n)).into(),
-    }
 }
 
 fn node_ips(

@@ -13,7 +13,7 @@ use super::flags::Cli;
 use super::merge::find_flag;
 use super::{ServerConfig, nth_address};
 use skiff_base::fs;
-use skiff_network::overlay::Backend;
+use skiff_settings::Backend;
 
 const HEADER: &str = "# Written by skiff from a snapshot or at its first start. Flags, variables and config.yaml override these settings.\n";
 

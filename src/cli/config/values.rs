@@ -9,6 +9,7 @@ use std::time::Duration;
 use skiff_object::names::is_label_value;
 use skiff_runtime::containerd::runtimes::RUNTIMES;
 use skiff_runtime::embedded::Source;
+pub use skiff_settings::{SecretText, ServerUrl};
 use skiff_store::Endpoint;
 
 /// A DNS name such as `node-1` or `*.example.com`, or an IP address. Converted to lower case.
@@ -179,25 +180,6 @@ impl FromStr for NodeTaint {
     }
 }
 
-/// Address of a server, `https://HOST:PORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerUrl {
-    pub host: String,
-    pub port: u16,
-}
-
-impl FromStr for ServerUrl {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parsed = text.parse::<http::Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
-        let authority = parsed.as_ref().filter(|uri| matches!(uri.path(), "" | "/")).and_then(http::Uri::authority);
-        let Some(authority) = authority else { return Err("expected https://HOST:PORT".into()) };
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-        Ok(Self { host: host.into(), port: authority.port_u16().unwrap_or(6443) })
-    }
-}
-
 /// Address of an etcd client endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdUrl(pub Endpoint);
@@ -234,28 +216,6 @@ impl FromStr for EtcdPrefix {
             Some(rest) if text.len() <= 200 && rest.split('/').all(is_part) => Ok(Self(text.into())),
             _ => Err("expected /NAME or /NAME/NAME, with letters, digits, '-', '_' and '.'".into()),
         }
-    }
-}
-
-/// A secret that is not printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SecretText(pub String);
-
-impl FromStr for SecretText {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.trim() {
-            "" => Err("expected a non-empty value".into()),
-            long if long.len() > 4096 => Err("expected at most 4096 bytes".into()),
-            token => Ok(Self(token.into())),
-        }
-    }
-}
-
-impl fmt::Debug for SecretText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(secret)")
     }
 }
 

@@ -243,7 +243,7 @@ fn listen(
 fn cluster_dns(config: &ServerConfig) -> ClusterDns {
     if !config.components.has(&COREDNS) {
         ClusterDns::External
-    } else if config.network.backend == skiff_network::overlay::Backend::None {
+    } else if config.network.backend == skiff_settings::Backend::None {
         ClusterDns::BuiltInWithExternalCni
     } else {
         ClusterDns::BuiltIn

@@ -13,11 +13,11 @@ use super::Finding;
 use skiff_admin as admin;
 use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
-use skiff_network::overlay::Backend;
 use skiff_network::policy::services::{self, API_SERVICE, Dns};
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, POD, SERVICE};
 use skiff_object::view::{NetworkPolicy, Pod, Service};
 use skiff_object::{Options, Timestamp, TreePath, User};
+use skiff_settings::Backend;
 use skiff_status::Process;
 
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use skiff_config::NetworkConfig;
 use skiff_config::components::Components;
 use skiff_config::images::ClusterImages;
-use skiff_network::overlay::Backend;
+use skiff_settings::Backend;
 
 pub const AUTHORITIES: &str = "/v1-skiff/cacerts";
 const NODE: &str = "/v1-skiff/node";

@@ -24,7 +24,7 @@ use rtnetlink::{Handle, LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, RouteM
 pub use self::addresses::OwnAddress;
 pub use self::mac::Mac;
 pub use self::routes::{KnownRoute, Route};
-pub use self::vxlan::{Vxlan, overhead as vxlan_overhead};
+pub use self::vxlan::Vxlan;
 use super::cni::config::gateway;
 use super::kernel::{self, KernelError};
 

@@ -1,6 +1,6 @@
 //! VXLAN links: Ethernet frames between nodes, in UDP packets.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 
 use rtnetlink::packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkInfo, LinkMessage};
 use rtnetlink::{LinkUnspec, LinkVxlan};
@@ -74,9 +74,4 @@ fn is_like(link: &LinkMessage, wanted: &Vxlan<'_>) -> bool {
     [InfoVxlan::Id(wanted.id), InfoVxlan::Port(wanted.port), InfoVxlan::Learning(false)]
         .iter()
         .all(|setting| settings.contains(setting))
-}
-
-/// Encapsulation overhead in bytes: the outer IP, UDP and VXLAN headers and the inner Ethernet header.
-pub fn overhead(machine: IpAddr) -> u32 {
-    if machine.is_ipv4() { 50 } else { 70 }
 }

@@ -9,11 +9,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use nix::libc::{EHOSTUNREACH, EINVAL, ENETUNREACH};
 
-use super::backend::Backend;
 use super::peer::{Identity, VXLAN_ID};
 use super::plan::{Plan, Problem};
 use super::{vxlan, wireguard};
 use crate::netlink::{Links, Mac, NetlinkError, Route, with_netlink};
+use skiff_settings::Backend;
 
 /// Why pods of other nodes cannot be reached at all.
 #[derive(Debug, thiserror::Error)]

@@ -13,12 +13,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::backend::Backend;
 use super::peer::Peer;
 use super::plan::Problem;
 use crate::cni::config::gateway;
 use crate::netlink::survey::Survey;
 use skiff_base::backoff::Backoff;
+use skiff_settings::Backend;
 use skiff_transport::pulse;
 
 const HEALTH_PORT: u16 = 10256;

@@ -5,7 +5,6 @@
 //! routes. Everything stays in the kernel when skiff stops.
 
 mod apply;
-mod backend;
 mod check;
 mod peer;
 mod plan;
@@ -24,7 +23,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub use self::apply::LinkNames;
-pub use self::backend::Backend;
 pub use self::peer::pod_cidrs;
 
 use self::apply::{Kernel, Tunnel};
@@ -44,6 +42,7 @@ use skiff_client::{Change, Client, EventRecorder, ObjectView};
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
 use skiff_object::{Key, Status};
+use skiff_settings::Backend;
 
 pub const PEERS_UNREACHABLE: &str = "PodNetworkIncomplete";
 /// Debounce interval: many nodes may join at once.

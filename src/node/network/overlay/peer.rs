@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::backend::Backend;
 use crate::netlink::Mac;
 use crate::netlink::wireguard::Key;
 use skiff_client::ObjectView;
 use skiff_object::view::Node;
+use skiff_settings::Backend;
 
 const BACKEND_TYPE: &str = "flannel.alpha.coreos.com/backend-type";
 const BACKEND_DATA: &str = "flannel.alpha.coreos.com/backend-data";

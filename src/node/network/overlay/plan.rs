@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::backend::Backend;
 use super::peer::Peer;
 use crate::netlink::Mac;
 use crate::netlink::wireguard::Key;
+use skiff_settings::Backend;
 
 /// The node that the plan is for.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use tokio::time::{Duration, Instant};
 
-use super::backend::Backend;
 use super::plan::Problem;
 use skiff_client::{Client, EventRecorder, ObjectEvent, ObjectView};
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::view::{Node, Reference};
 use skiff_object::{PatchKind, Status, Timestamp, Tree};
+use skiff_settings::Backend;
 
 /// While it is `True`, no new pods are scheduled onto the node.
 const CONDITION: &str = "NetworkUnavailable";

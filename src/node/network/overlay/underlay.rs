@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::Config;
-use super::backend::Backend;
 use crate::netlink::{NetlinkError, OwnAddress, with_netlink};
+use skiff_settings::Backend;
 
 pub const ETHERNET_MTU: u32 = 1500;
 /// The kernel turns IPv6 off on a link with a smaller MTU.

@@ -10,9 +10,10 @@ use ipnet::IpNet;
 
 use super::system_pod::SystemPod;
 use crate::cni::config::gateway;
-use crate::overlay::{Backend, pod_cidrs};
+use crate::overlay::pod_cidrs;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::view::{NetworkPolicy, Node, PolicyPeer};
+use skiff_settings::Backend;
 
 /// How the ingress runs in this cluster.
 #[derive(Clone, Debug)]

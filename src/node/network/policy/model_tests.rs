@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::overlay::Backend;
 use crate::policy::ingress::Ingress;
 use skiff_object::{Key, Object, ObjectRef, Revision, Timestamp};
+use skiff_settings::Backend;
 
 fn object(resource: &str, namespace: &str, name: &str, mut body: Value) -> ObjectRef {
     body["metadata"]["name"] = name.into();

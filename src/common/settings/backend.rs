@@ -6,8 +6,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::netlink;
-
 /// `--flannel-backend`, the same on all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -40,7 +38,7 @@ impl Backend {
     /// Encapsulation overhead in bytes on the path to `address`.
     pub fn overhead(self, address: IpAddr) -> u32 {
         match self {
-            Self::Vxlan => netlink::vxlan_overhead(address),
+            Self::Vxlan => vxlan_overhead(address),
             // Assumes IPv6, which any peer may use.
             Self::Wireguard => 80,
             Self::HostGw | Self::None => 0,
@@ -55,6 +53,11 @@ impl Backend {
             Self::HostGw | Self::None => "packets from and to the addresses of pods (--cluster-cidr)",
         }
     }
+}
+
+/// Encapsulation overhead in bytes: the outer IP, UDP and VXLAN headers and the inner Ethernet header.
+pub fn vxlan_overhead(machine: IpAddr) -> u32 {
+    if machine.is_ipv4() { 50 } else { 70 }
 }
 
 impl fmt::Display for Backend {
