@@ -1,6 +1,7 @@
 //! `skiff agent`: joins this machine to a cluster as a node. It runs the same node as a server does, over TLS.
 
 mod admission;
+pub(super) mod offline_copy;
 mod reach;
 
 use std::sync::Arc;
@@ -22,9 +23,10 @@ use skiff_client::{Backend, Cache, Client, EventRecorder, Snapshot, WatchSelecto
 use skiff_cluster::certificate_manager::{AgentCertificates, CertificateManager};
 use skiff_cluster::join::agent::{AgentCredentials, Disowned};
 use skiff_cluster::join::{self, PROXY_USER};
-use skiff_config::AgentConfig;
-use skiff_config::addresses;
-use skiff_config::components::COREDNS;
+use skiff_cluster::settings::AgentSettings;
+use skiff_config::components::{COREDNS, Components};
+use skiff_config::images::ClusterImages;
+use skiff_config::{AgentConfig, addresses, node_name};
 use skiff_host::notify;
 use skiff_host::ranges::{Cluster, Reservation};
 use skiff_kubelet::shutdown::Shutdown;
@@ -87,7 +89,7 @@ async fn leave_when_expelled(
 
     // The copy is written once more when its task stops.
     root.stop(STOP_LIMIT).await;
-    join::agent::remove_offline_copy(config).err().unwrap_or(error)
+    offline_copy::remove(&config.data_dir).err().unwrap_or(error)
 }
 
 async fn start(
@@ -100,11 +102,16 @@ async fn start(
     let clock = SystemClock::shared();
     let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
     addresses::remember(root, &config.node, &config.data_dir.join("agent"));
-    let joined = join::agent::join(config).await?;
+    let settings = Arc::new(AgentSettings::from(&**config));
+    let joined = join::agent::join(&settings).await?;
+    if !joined.is_offline {
+        node_name::remember_for_agent(&config.data_dir.join("agent"), &config.node.name);
+    }
+    let components = Components::without(joined.disabled.iter().map(String::as_str));
     ranges.take(&config.data_dir, &joined.network, Cluster::Existing).await?;
     let pool = joined.credentials.backend.clone();
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);
-    let storage = join::agent::offline_storage(config).unwrap_or_else(|error| {
+    let storage = offline_copy::storage(config).unwrap_or_else(|error| {
         tracing::error!("{error:#}; without the key of the offline copy, pods need a server to start");
         NO_OFFLINE_KEY.raise("", "");
         None
@@ -122,33 +129,33 @@ async fn start(
     if joined.is_offline {
         backend = Arc::new(JoinBeforeRegistering {
             servers: backend,
-            config: config.clone(),
+            settings: settings.clone(),
             credentials: joined.credentials.clone(),
         });
     }
     let reader = Client::new(backend.clone(), node_user.clone(), "skiff-agent");
     let recorder = EventRecorder::start(root, reader.clone(), clock.clone(), "skiff", &config.node.name);
-    let certificates = AgentCertificates::new(config.clone(), joined.credentials.clone());
+    let certificates = AgentCertificates::new(settings.clone(), joined.credentials.clone());
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder.clone()) }.start(root);
     if joined.is_offline {
-        let state = (config.clone(), joined.credentials.clone(), reader.clone(), expulsion.clone());
-        root.supervise_with("join response", state, |(config, credentials, uplink, expulsion)| {
+        let state = (settings.clone(), joined.credentials.clone(), reader.clone(), expulsion.clone());
+        root.supervise_with("join response", state, |(settings, credentials, uplink, expulsion)| {
             Box::pin(async {
-                if let Err(error) = join::agent::renew_when_reachable(config, credentials, uplink).await {
+                if let Err(error) = join::agent::renew_when_reachable(settings, credentials, uplink).await {
                     let _ = expulsion.try_send(error); // one reason is enough
                 }
             })
         });
     }
     // A separate cache: older servers do not let nodes read this ConfigMap, which must not block other watches.
-    let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
+    let follows_dns = components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));
-    let state = (config.clone(), joined.credentials.clone(), cache.clone(), expulsion);
-    root.supervise_with("node name", state, |(config, credentials, cache, expulsion)| {
+    let state = (settings.clone(), joined.credentials.clone(), cache.clone(), expulsion);
+    root.supervise_with("node name", state, |(settings, credentials, cache, expulsion)| {
         Box::pin(async {
-            let disowned = until_replaced(config, credentials, cache).await;
+            let disowned = until_replaced(settings, credentials, cache).await;
             let _ = expulsion.try_send(disowned.into()); // one reason is enough
         })
     });
@@ -169,15 +176,15 @@ async fn start(
     tunnel::Agent::new(pool.clone(), &node_user.name, Box::new(move |target| own.resolve(target))).start(root);
     let api_relay = tunnel::start_relay(root, pool.clone(), joined.network.cluster_cidrs.clone());
     let backup_gateway = Arc::new(AgentGateway::new(pool.clone()));
-    root.supervise_with("servers", (config.clone(), pool, cache.clone()), |(config, pool, cache)| {
-        Box::pin(follow_servers(config, pool, cache))
+    root.supervise_with("servers", (settings, pool, cache.clone()), |(settings, pool, cache)| {
+        Box::pin(follow_servers(settings, pool, cache))
     });
     let setup = node::Setup {
         process: skiff_status::Process::of_agent(config),
         data_dir: config.data_dir.clone(),
-        node: joined.images.apply(config.node.clone()),
+        node: ClusterImages::from(joined.images).apply(config.node.clone()),
         network: joined.network,
-        components: joined.components,
+        components,
         control_plane: false,
         holds_addresses: true,
         is_removed: tokio::sync::watch::channel(false).1,
@@ -208,8 +215,8 @@ fn follows(node: &str) -> Vec<WatchSelector> {
 }
 
 /// Returns when another machine has registered this node's name. This agent's certificate would still get it that machine's pods.
-async fn until_replaced(config: &AgentConfig, credentials: &AgentCredentials, cache: &Cache) -> Disowned {
-    let key = NODE.key("", &config.node.name);
+async fn until_replaced(settings: &AgentSettings, credentials: &AgentCredentials, cache: &Cache) -> Disowned {
+    let key = NODE.key("", &settings.name);
     let uid_unless = |snap: &Snapshot, known: &str| {
         snap.object(&key).map(|node| node.meta().uid()).filter(|uid| *uid != known).map(str::to_owned)
     };
@@ -217,7 +224,7 @@ async fn until_replaced(config: &AgentConfig, credentials: &AgentCredentials, ca
     let mut known = cache.until(|snap| uid_unless(snap, "")).await;
     loop {
         known = cache.until(|snap| uid_unless(snap, &known)).await;
-        if let Err(disowned) = join::agent::confirm_name(config, credentials).await {
+        if let Err(disowned) = join::agent::confirm_name(settings, credentials).await {
             return disowned;
         }
     }
@@ -226,18 +233,18 @@ async fn until_replaced(config: &AgentConfig, credentials: &AgentCredentials, ca
 /// A copy that this process cannot update would bring back deleted pods. It is valid until a server has answered.
 async fn drop_copy(config: &AgentConfig, cache: &Cache) {
     cache.synced().await;
-    if let Err(error) = join::agent::remove_offline_copy(config) {
+    if let Err(error) = offline_copy::remove(&config.data_dir) {
         tracing::warn!(error = %format!("{error:#}"), "cannot remove the outdated offline copy: delete it");
     }
 }
 
 /// Keeps `pool` in sync with the endpoints of the `kubernetes` Service, and saves them for the next start.
-async fn follow_servers(config: &AgentConfig, pool: &Arc<ServerPool>, cache: &Cache) {
+async fn follow_servers(settings: &AgentSettings, pool: &Arc<ServerPool>, cache: &Cache) {
     loop {
         let servers =
             cache.until(|snap| Some(reach::servers(snap)).filter(|advertised| pool.differs_from(advertised))).await;
         tracing::info!(?servers, "updated the server list");
-        if let Err(error) = join::agent::save_servers(config, &servers) {
+        if let Err(error) = join::agent::save_servers(settings, &servers) {
             tracing::warn!(error = %format!("{error:#}"), "cannot save the server addresses");
         }
         pool.update_servers(servers);

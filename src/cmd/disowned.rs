@@ -9,7 +9,7 @@ use rustix::process::{FlockType, fcntl_getlk};
 use super::signals::Signals;
 use super::{agent, node};
 use skiff_base::service::Scope;
-use skiff_cluster::join::agent::{Disowned, remove_offline_copy_in};
+use skiff_cluster::join::agent::Disowned;
 use skiff_config::AgentConfig;
 use skiff_config::host::PROCESS_LOCK;
 use skiff_cri::paths::Paths;
@@ -37,7 +37,7 @@ async fn stop_node(data_dir: PathBuf, socket: Option<PathBuf>) -> Result<()> {
     }
 
     // A later start without a server must not run the pods that this node had.
-    if let Err(error) = remove_offline_copy_in(&data_dir) {
+    if let Err(error) = agent::offline_copy::remove(&data_dir) {
         tracing::error!("cannot remove the offline copy; delete it: {error:#}");
     }
 

@@ -162,7 +162,7 @@ pub fn follow(scope: &Scope, config: &ServerConfig, pki: Arc<Pki>, peers: PeerCl
         return;
     }
     let ips = addresses::follow(scope, &config.node, &config.network.cluster_cidrs);
-    let (first, port, sans) = (config.advertise_address, config.port, skiff_cluster::identities::sans(config));
+    let (first, port, sans) = (config.advertise_address, config.port, skiff_cluster::identities::sans(&config.into()));
     let primary = config.network.cluster_cidrs.first().map(|cidr| cidr.addr());
     scope.supervise("server address", move || {
         let (mut ips, sans, pki, peers, clock) = (ips.clone(), sans.clone(), pki.clone(), peers.clone(), clock.clone());

@@ -47,13 +47,14 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     Ok(())
 }
 
-async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
+async fn start(root: &Scope, mut config: ServerConfig) -> Result<Store> {
     super::data_dir::prepare(&config.data_dir, "server")?;
     let listener = server::bind(&config)?;
     super::full_disk::manage_reserve(root, &config.data_dir);
     skiff_config::addresses::remember(root, &config.node, &config.data_dir.join("server"));
     let server_dir = config.data_dir.join("server");
-    let cluster::Prepared { config, joins, members } = cluster::prepare(config).await?;
+    let cluster::Prepared { network, joins, members } = cluster::prepare((&config).into()).await?;
+    config.network = network;
     if !joins {
         bail!("a witness cannot create a cluster: set --server and --token, and choose an empty --data-dir");
     }
@@ -77,7 +78,8 @@ async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
     let store = Store::open(options, &root.child("store")).await;
     let store = store.with_context(|| format!("cannot open the store in {}", db.display()))?;
     store.set_election_timeout(config.election_timeout).await;
-    let (pki, _) = skiff_cluster::identities::open_identities(&config, &server_dir, SystemClock::shared()).await?;
+    let (pki, _) =
+        skiff_cluster::identities::open_identities(&(&config).into(), &server_dir, SystemClock::shared()).await?;
     peer_client.open(server::member(&config, &store), &pki)?;
     let http = root.child("http");
     let authn = server::authn(&config, &pki, &store, SystemClock::shared())?;

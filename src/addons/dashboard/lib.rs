@@ -17,6 +17,8 @@ use sha2::{Digest, Sha256};
 use skiff_base::hex::hex;
 
 pub const PATH: &str = "/ui/";
+/// Exchanges the client certificate of a request for a token that a browser can use.
+pub const SESSION: &str = "/ui/session";
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";

@@ -13,6 +13,7 @@ pub mod name;
 pub mod repositories;
 pub mod retention;
 pub mod s3;
+pub mod save_request;
 mod schedule;
 pub mod selection;
 pub mod survey;

@@ -21,7 +21,7 @@ use skiff_backup::repositories::Repositories;
 use skiff_object::{Reason, Status};
 use skiff_volume_api::jobs::REPOSITORIES_PATH;
 
-pub use node::{AgentGateway, BULK_LOGIN, LocalGateway};
+pub use node::{AgentGateway, LocalGateway};
 
 /// Marks the answers of a repository. A server without the route may say 404 too, which must not mean "no such file".
 const ANSWERED: &str = "x-skiff-repository";

@@ -14,10 +14,8 @@ use skiff_backup::repositories::Repositories;
 use skiff_client::remote::{Endpoint, RemoteBackend, StreamBody};
 use skiff_restic::{Body, Gateway};
 use skiff_tunnel::ServerPool;
+use skiff_volume_api::BULK_LOGIN;
 use skiff_volume_api::jobs::TICKET_HEADER;
-
-/// The node's identity on a connection of its own, so that heartbeats do not queue behind uploads.
-pub const BULK_LOGIN: &str = "volume-backups";
 
 pub struct LocalGateway {
     pub node: String,

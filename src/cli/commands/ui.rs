@@ -14,8 +14,8 @@ use http::Method;
 
 use skiff_admin as admin;
 use skiff_base::rand::{SystemRand, uuid};
-use skiff_cluster::dashboard::SESSION;
 use skiff_dashboard as dashboard;
+use skiff_dashboard::SESSION;
 
 /// How long a browser may take to read the file that redirects it to the dashboard.
 const BROWSER_STARTS: Duration = Duration::from_secs(10);

@@ -93,7 +93,7 @@ pub static COMPONENTS: &[&Component] = &[
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Components {
-    disabled: BTreeSet<String>,
+    pub(crate) disabled: BTreeSet<String>,
 }
 
 impl Components {

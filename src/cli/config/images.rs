@@ -8,6 +8,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::NodeConfig;
+use skiff_cluster::join::InheritedImages;
 use skiff_runtime::images::auth;
 use skiff_runtime::images::context::ImageSources;
 use skiff_runtime::registries::{self, Registries};
@@ -69,24 +70,21 @@ impl ImageFlags {
 
 /// The settings that agents inherit from the server that they join, as in k3s.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ClusterImages {
-    embedded_registry: bool,
-    system_default_registry: Option<String>,
-}
+#[serde(transparent)]
+pub struct ClusterImages(pub(crate) InheritedImages);
 
 impl ClusterImages {
     pub fn of(server: &NodeConfig) -> Self {
-        Self {
+        Self(InheritedImages {
             embedded_registry: server.images.has_peers,
             system_default_registry: server.images.default_registry.clone(),
-        }
+        })
     }
 
     /// An agent's own registry wins.
     pub fn apply(self, mut agent: NodeConfig) -> NodeConfig {
-        agent.images.has_peers |= self.embedded_registry;
-        agent.images.default_registry = agent.images.default_registry.or(self.system_default_registry);
+        agent.images.has_peers |= self.0.embedded_registry;
+        agent.images.default_registry = agent.images.default_registry.or(self.0.system_default_registry);
         agent.pause_image = agent.pause_image.map(|image| in_registry(agent.images.default_registry.as_deref(), image));
         agent
     }

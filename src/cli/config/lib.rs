@@ -12,6 +12,7 @@ mod authn;
 mod authz;
 pub mod certificate;
 pub mod check;
+pub mod cluster;
 pub mod commands;
 pub mod components;
 mod container_logs;
@@ -67,6 +68,7 @@ use skiff_apiserver::settings::Limits;
 use skiff_backup as backup;
 use skiff_base::telemetry::LogSettings;
 use skiff_base::text;
+pub use skiff_cluster::settings::{DatastoreConfig, EncryptionConfig};
 pub use skiff_settings::NetworkConfig;
 use skiff_settings::{Backend, nth_address};
 use skiff_store::Endpoint;
@@ -170,29 +172,6 @@ pub struct ServerConfig {
 pub struct Reset {
     pub from: Option<PathBuf>,
     pub other_cluster: bool,
-}
-
-/// Encryption at rest.
-#[derive(Clone, Debug, Default)]
-pub struct EncryptionConfig {
-    /// Encrypt Secrets with generated keys.
-    pub secrets: bool,
-    /// An `EncryptionConfiguration`.
-    pub rules: Option<PathBuf>,
-    /// File with additional keys.
-    pub keys: Option<PathBuf>,
-}
-
-/// Connection to an etcd that holds the state.
-#[derive(Clone, Debug)]
-pub struct DatastoreConfig {
-    /// At least one.
-    pub endpoints: Vec<Endpoint>,
-    pub authority: Option<PathBuf>,
-    /// Client certificate; set if `key` is.
-    pub certificate: Option<PathBuf>,
-    pub key: Option<PathBuf>,
-    pub prefix: String,
 }
 
 /// Configuration of `skiff agent`.

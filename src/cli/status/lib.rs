@@ -39,7 +39,7 @@ use ask::Subject;
 pub use monitor::{monitor_witness, test_alerts};
 pub use node_health::NodeHealth;
 pub use process::Process;
-pub use serve::StatusServer;
+pub use serve::{Neighbours, StatusServer};
 use skiff_admin::output::print;
 use skiff_config::status::{Output, StatusFlags};
 

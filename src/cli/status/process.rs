@@ -49,7 +49,7 @@ impl Process {
         let has_snapshots = !config.witness && config.datastore.is_none();
         let role = if config.witness { MachineRole::Witness } else { MachineRole::Server };
         Self {
-            url: Kubeconfig::of(config).url,
+            url: Kubeconfig::from(config).url,
             kubeconfig: (!config.witness).then(|| config.kubeconfig.clone()),
             snapshot_dir: has_snapshots.then(|| config.backup.folder.clone()),
             ..Self::own(role, &config.data_dir, &config.node.name, &config.given)

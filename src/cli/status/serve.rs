@@ -20,7 +20,7 @@ use super::volumes::{self, Backups, Objects};
 use super::{ALERT_TEST_PATH, DIAGNOSIS_PATH, PATH, alerts, failover, machine, members, pods, problems, workloads};
 use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::extension::{self, Extension, Reply};
-use skiff_backup::SnapshotSchedule;
+use skiff_backup::{Backup, SnapshotSchedule};
 use skiff_base::address;
 use skiff_base::service::Scope;
 use skiff_base::turns::Turns;
@@ -46,9 +46,19 @@ const DIAGNOSES_MAX: usize = 2;
 /// Those of one party that run or wait. Each holds a seat of priority and fairness.
 const DEMAND_MAX: usize = 8;
 
-/// The routes of a [`JoinServer`], and that of the status.
+/// The parts of a server that share the API's port with the status.
+pub struct Neighbours {
+    pub joining: JoinServer,
+    /// `None` if the state is in etcd.
+    pub snapshots: Option<Arc<Backup>>,
+    pub other_routes: Router,
+}
+
+/// The routes of a [`JoinServer`] and of other components, and that of the status.
 pub struct StatusServer {
     joining: Arc<JoinServer>,
+    snapshots: Option<Arc<Backup>>,
+    other_routes: Router,
     process: Process,
     schedule: Option<SnapshotSchedule>,
     backups: Backups,
@@ -71,7 +81,8 @@ impl Extension for StatusServer {
     fn routes(self: Arc<Self>) -> Router {
         let own = Router::new().route(PATH, get(answer)).route(DIAGNOSIS_PATH, get(diagnosis));
         let own = own.route(ALERT_TEST_PATH, post(test_alerts)).with_state(self.clone());
-        self.joining.clone().routes().merge(extension::for_users(self.cluster().api.clone(), own))
+        let own = extension::for_users(self.cluster().api.clone(), own);
+        self.joining.clone().routes().merge(self.other_routes.clone()).merge(own)
     }
 
     fn metrics(&self) -> String {
@@ -139,18 +150,20 @@ async fn diagnosis(State(server): State<Arc<StatusServer>>, context: RequestCont
 
 impl StatusServer {
     /// Creates the server, and starts the monitor behind alerts and metrics.
-    pub fn start(scope: &Scope, config: &ServerConfig, joining: JoinServer) -> anyhow::Result<Arc<Self>> {
-        let monitor = Monitor::new(config, joining.cluster.api.store.clone())?;
-        let server = Arc::new(Self::new(config, joining, monitor));
+    pub fn start(scope: &Scope, config: &ServerConfig, neighbours: Neighbours) -> anyhow::Result<Arc<Self>> {
+        let monitor = Monitor::new(config, neighbours.joining.cluster.api.store.clone())?;
+        let server = Arc::new(Self::new(config, neighbours, monitor));
         server.monitor.start(scope, server.clone(), Some(server.joining.client.clone()), &server.cluster().peer_client);
         Ok(server)
     }
 
-    fn new(config: &ServerConfig, joining: JoinServer, monitor: Arc<Monitor>) -> Self {
+    fn new(config: &ServerConfig, neighbours: Neighbours, monitor: Arc<Monitor>) -> Self {
         Self {
             monitor,
             has_failover: config.settings().failures.failover,
-            joining: Arc::new(joining),
+            joining: Arc::new(neighbours.joining),
+            snapshots: neighbours.snapshots,
+            other_routes: neighbours.other_routes,
             process: Process::of_server(config),
             schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
             backups: if config.volume_backups.is_some() { Backups::On } else { Backups::Off },
@@ -373,7 +386,7 @@ impl StatusServer {
     }
 
     fn own_problems(&self) -> Vec<Problem> {
-        let ClusterServer { api, backup, encryption, .. } = self.cluster();
+        let ClusterServer { api, encryption, .. } = self.cluster();
         let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow(), self.datastore()));
 
         found.extend(problems::of_components());
@@ -381,11 +394,11 @@ impl StatusServer {
             let message = format!("a KMS plugin fails: {why}");
             found.push(Problem::error("KmsUnavailable", message, "Check the plugin and its socket."));
         }
-        if let Some(why) = backup.as_ref().and_then(|it| it.failure()) {
+        if let Some(why) = self.snapshots.as_ref().and_then(|it| it.failure()) {
             let message = format!("the last scheduled snapshot failed: {why}");
             found.push(Problem::error("SnapshotFailed", message, "Correct that, then run `skiff snapshot save`."));
         }
-        found.extend(backup.as_ref().and_then(|it| super::snapshots::diverged(&it.diverged())));
+        found.extend(self.snapshots.as_ref().and_then(|it| super::snapshots::diverged(&it.diverged())));
         found.extend(problems::of_damages(&api.store));
         if let Some(marker) = &self.drill_marker {
             let message = "this server is a restore drill: it saves no snapshots or backups to the destination";

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 
 use skiff_client::{Backend, WatchStream};
 use skiff_cluster::join::agent::{self, AgentCredentials, JoinError};
-use skiff_config::AgentConfig;
+use skiff_cluster::settings::AgentSettings;
 use skiff_object::kind::NODE;
 use skiff_object::{Answer, Call, Reason, Status, Verb};
 
@@ -19,13 +19,13 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
 /// Passes on all calls, but the creation of a Node only after a server has let this agent join.
 pub struct JoinBeforeRegistering {
     pub servers: Arc<dyn Backend>,
-    pub config: Arc<AgentConfig>,
+    pub settings: Arc<AgentSettings>,
     pub credentials: AgentCredentials,
 }
 
 impl JoinBeforeRegistering {
     async fn join(&self) -> Result<(), Status> {
-        match agent::renew(&self.config, &self.credentials).await {
+        match agent::renew(&self.settings, &self.credentials).await {
             Ok(()) => Ok(()),
             Err(JoinError::Unreachable(status)) => Err(status),
             Err(JoinError::Final(error)) => {

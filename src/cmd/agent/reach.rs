@@ -7,8 +7,8 @@ use ipnet::IpNet;
 
 use skiff_client::remote::Endpoint;
 use skiff_client::{Cache, Snapshot};
-use skiff_cluster::dialer::own_kubelet;
 use skiff_config::NodeConfig;
+use skiff_config::cluster::own_kubelet;
 use skiff_object::view::{EndpointSlice, Node, Pod};
 use skiff_tunnel::KUBELET;
 

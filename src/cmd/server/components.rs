@@ -16,7 +16,6 @@ use crate::cmd::node;
 use crate::cmd::server_addresses;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder, WatchSelector, quarantine};
-use skiff_cluster::backup_key;
 use skiff_cluster::certificate_manager::CertificateManager;
 use skiff_cluster::join;
 use skiff_cluster::kubeconfig::Kubeconfig;
@@ -49,10 +48,10 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
     }
 
     if let Some(backups) = &server.repositories {
-        backup_key::follow_token(http, backups.clone(), server.tokens.clone());
+        super::backup_key::follow_token(http, backups.clone(), server.tokens.clone());
     }
 
-    let kubeconfig = Kubeconfig::of(config);
+    let kubeconfig = Kubeconfig::from(config);
     let signer = pki.clone();
     full_disk::write_when_possible(http, "the kubeconfig", move || kubeconfig.write(&signer))?;
     server_addresses::follow(http, config, pki.clone(), peer_client.clone(), clock.clone());

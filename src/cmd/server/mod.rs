@@ -2,8 +2,11 @@
 //!
 //! The order is store, API, listener, bootstrap objects, controllers and scheduler, node. They stop in reverse order.
 
+mod backup_key;
+mod backups;
 mod bootstrapping;
 mod components;
+mod dashboard;
 mod removal;
 mod serving;
 mod state;
@@ -194,7 +197,7 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     bootstrapping::ensure(&server).await?;
     skiff_cluster::founding::note(&server.config.data_dir.join("server"), &server.api.store);
     if server.config.run_node && was_member {
-        skiff_cluster::join::own_name::check(&server.api, &server.config).await?;
+        skiff_cluster::join::own_name::check(&server.api, &(&server.config).into()).await?;
     }
     components::start_upkeep(&server)?;
     components::start_clients(root, &mut stages, &server)?;
@@ -209,7 +212,7 @@ pub(super) fn member(config: &ServerConfig, store: &Store) -> Member {
         name: config.node.name.clone(),
         address: SocketAddr::new(config.advertise_address, config.port).to_string(),
         version: skiff_base::version::VERSION.to_owned(),
-        sans: sans(config),
+        sans: sans(&config.into()),
         is_witness: config.witness,
         is_agentless: !config.run_node && !config.is_safe_mode,
         is_removed: false,

@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 use tokio::net::TcpListener;
 
+use super::backup_key::KeySecret;
 use super::state::{Datastore, State};
-use super::{Server, Stages, authn, removal};
+use super::{Server, Stages, authn, backups, dashboard, removal};
 use crate::cmd::auditing;
 use crate::cmd::authentication;
 use crate::cmd::authorization;
@@ -23,7 +24,6 @@ use skiff_base::rand::{RandRef, SystemRand};
 use skiff_base::service::{Scope, status};
 use skiff_client::Client;
 use skiff_client::remote::Endpoint;
-use skiff_cluster::backup_key::KeySecret;
 use skiff_cluster::certificate_manager::ServerCertificates;
 use skiff_cluster::cluster::{ClusterServer, RemoteLeader};
 use skiff_cluster::dialer::ClusterDialer;
@@ -32,15 +32,14 @@ use skiff_cluster::join::{server::JoinServer, tokens::JoinTokens};
 use skiff_cluster::kubeconfig::Kubeconfig;
 use skiff_cluster::tunnel::TunnelServer;
 use skiff_config::ServerConfig;
-use skiff_config::components::COREDNS;
+use skiff_config::components::{COREDNS, DASHBOARD};
 use skiff_config::images::ClusterImages;
 use skiff_object::User;
-use skiff_recovery::ServerKeys;
 use skiff_resources::Registry;
 use skiff_security::encryption::Keyring;
 use skiff_security::pki::Pki;
 use skiff_security::tls;
-use skiff_status::StatusServer;
+use skiff_status::{Neighbours, StatusServer};
 use skiff_store::Store;
 
 /// Returns when this server is a member of its cluster and answers requests.
@@ -67,7 +66,7 @@ pub async fn start(
     let tokens = JoinTokens::open(token, agent_token, &config.data_dir.join("server"), &pki, (store.clone(), etcd))?;
     tokens.start(&http);
 
-    let own_node = config.run_node.then_some(&config.node);
+    let own_node = config.run_node.then(|| (&config.node).into());
     let dialer = Arc::new(ClusterDialer::new(&pki, store.clone(), peer_client.clone(), own_node)?);
     let api = api(&config, &pki, store.clone(), dialer.clone(), &http, clock.clone(), rand.clone())?;
     // A new member has no state to answer from yet.
@@ -86,7 +85,7 @@ pub async fn start(
     report_quorum(&api, &http);
     let backend = Arc::new(InProcessBackend { api: api.clone(), leader });
     let client = Client::new(backend.clone(), User::named("system:apiserver", &["system:masters"]), "kube-apiserver");
-    let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), Some(Kubeconfig::of(&config)));
+    let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), Some(Kubeconfig::from(&config)));
     let repositories = config.volume_backups.as_ref().map(|wanted| {
         let secret = KeySecret { client: client.clone(), tokens: tokens.clone() };
         let open = if is_drill { Repositories::read_only } else { Repositories::new };
@@ -110,9 +109,11 @@ pub async fn start(
     };
 
     let seed = server.config.server.as_ref().map(|url| Endpoint { host: url.host.clone(), port: url.port }.authority());
-    let cluster = cluster_server(&server, keyring, server.tokens.clone())?;
+    // With the state in etcd, there are neither encryption keys nor snapshots.
+    let snapshots = keyring.as_ref().map(|keyring| backups::start_snapshots(&server, keyring)).transpose()?;
+    let cluster = cluster_server(&server, keyring, snapshots.clone());
     cluster.start(&server.http, seed.clone());
-    listen(&server, cluster, dialer, listener)?;
+    listen(&server, cluster, dialer, snapshots, listener)?;
     if is_new {
         removal::join_unless_removed(&server.peer_client, &store, seed).await?;
         server.api.is_closed.store(false, Ordering::Release);
@@ -166,12 +167,10 @@ fn start_api_controllers(api: &Arc<Api>, config: &ServerConfig, http: &Scope) {
 fn cluster_server(
     server: &Server,
     keyring: Option<Arc<Keyring>>,
-    tokens: Arc<JoinTokens>,
-) -> Result<Arc<ClusterServer>> {
-    let Server { config, api, pki, peer_client, .. } = server;
+    snapshots: Option<Arc<Backup>>,
+) -> Arc<ClusterServer> {
+    let Server { config, api, pki, peer_client, tokens, .. } = server;
 
-    // With the state in etcd, there are neither encryption keys nor snapshots.
-    let backup = keyring.as_ref().map(|keyring| start_backup(server, keyring, &tokens)).transpose()?;
     if let (Some(keyring), Some(rules)) = (&keyring, &config.encryption.rules) {
         let asked = keyring.clone();
         api.health.add("kms-providers", &[Page::Health, Page::Ready], Box::new(move || asked.health()));
@@ -179,61 +178,45 @@ fn cluster_server(
     }
     let encryption =
         keyring.map(|keyring| Encryption { keyring, store: api.store.clone(), peer_client: peer_client.clone() });
+    let destination = server.repositories.clone().map(|repositories| backups::Destination { repositories, snapshots });
 
-    Ok(Arc::new(ClusterServer {
+    Arc::new(ClusterServer {
         certificates: server.certificates.clone(),
         api: api.clone(),
         peer_client: peer_client.clone(),
         pki: pki.clone(),
         network: config.network.clone(),
         data_dir: config.data_dir.clone(),
-        backup,
         encryption,
-        tokens,
-        repositories: server.repositories.clone(),
-    }))
-}
-
-fn start_backup(server: &Server, keyring: &Arc<Keyring>, tokens: &Arc<JoinTokens>) -> Result<Arc<Backup>> {
-    let Server { config, api, pki, peer_client, clock, .. } = server;
-    let keys = Box::new(ServerKeys::new(config, pki, tokens.clone(), keyring.clone())?);
-    let backup = Backup::new(api.store.clone(), keys, clock.clone(), config.node.name.clone(), config.backup.clone())?;
-    if let Some(former) =
-        peer_client.directory().stored(api.store.id()).filter(|member| member.name != config.node.name)
-    {
-        backup.adopt_snapshots_of(&former.name);
-    }
-    if let Some(repositories) = &server.repositories {
-        backup.copy_beside(repositories.clone());
-    }
-    // Snapshots of the state that needs repair must not displace the older ones.
-    if !config.is_safe_mode {
-        backup.start(&server.http);
-        if server.repositories.is_some() {
-            backup.follow_volumes(&server.http);
-        }
-    }
-    Ok(backup)
+        tokens: tokens.clone(),
+        sealed: destination.map(|it| Box::new(it) as _),
+    })
 }
 
 fn listen(
     server: &Server,
     cluster: Arc<ClusterServer>,
     dialer: Arc<ClusterDialer>,
+    snapshots: Option<Arc<Backup>>,
     listener: TcpListener,
 ) -> Result<()> {
     let Server { config, api, pki, client, clock, http, .. } = server;
+    let mut other_routes = backups::routes(server, cluster.clone(), snapshots.clone());
+    if config.components.has(&DASHBOARD) {
+        other_routes = other_routes.merge(dashboard::routes(api.clone()));
+    }
+
     let joining = JoinServer {
         pki: pki.clone(),
         network: config.network.clone(),
-        components: config.components.clone(),
-        images: ClusterImages::of(&config.node),
+        disabled: skiff_config::cluster::disabled_names(&config.components),
+        images: ClusterImages::of(&config.node).into(),
         client: client.clone(),
         clock: clock.clone(),
         cluster,
         tunnels: Arc::new(TunnelServer { api: api.clone(), dialer }),
     };
-    let _ = api.extension.set(StatusServer::start(http, config, joining)?);
+    let _ = api.extension.set(StatusServer::start(http, config, Neighbours { joining, snapshots, other_routes })?);
 
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
     api::server::serve(api.clone(), listener, tls, config.node.containment.connection_limits(), http);

@@ -37,11 +37,12 @@ pub enum Datastore {
 pub async fn open(
     root: &Scope,
     stages: &mut Stages,
-    config: ServerConfig,
+    mut config: ServerConfig,
     clock: ClockRef,
 ) -> Result<(ServerConfig, State)> {
     let server_dir = config.data_dir.join("server");
-    let cluster::Prepared { mut config, joins, members } = cluster::prepare(config).await?;
+    let cluster::Prepared { network, joins, members } = cluster::prepare((&config).into()).await?;
+    config.network = network;
     let directory = MemberDirectory::new();
     let rejoins = members.iter().any(|member| member.name != config.node.name);
     members.into_iter().for_each(|member| directory.learn(member));
@@ -50,8 +51,9 @@ pub async fn open(
     let scope = stages.next(root, "store");
     let (store, pki, token, datastore) = match config.datastore.clone() {
         Some(etcd) => {
-            let opened = datastore::open(&mut config, &etcd, clock.clone(), &scope).await?;
-            let OpenedDatastore { store, pki, token, etcd, lock } = opened;
+            let opened = datastore::open((&config).into(), &etcd, clock.clone(), &scope).await?;
+            let OpenedDatastore { store, pki, token, etcd, network, lock } = opened;
+            config.network = network;
             stages.lock = Some(lock);
             reserve_ranges(stages, &config).await?;
             (store, pki, token, Datastore::Etcd(etcd))
@@ -96,7 +98,8 @@ async fn open_built_in(
 ) -> Result<(Store, Arc<Pki>, JoinToken)> {
     let folder = config.data_dir.join("server");
     let joins = options.joins;
-    let (store, opened) = tokio::join!(Store::open(options, scope), open_identities(config, &folder, clock));
+    let settings = config.into();
+    let (store, opened) = tokio::join!(Store::open(options, scope), open_identities(&settings, &folder, clock));
     let store = store.with_context(|| format!("cannot open the store in {}", folder.join("db").display()))?;
     founding::refuse_empty(&folder, &store)?;
     store.set_election_timeout(config.election_timeout).await;

@@ -17,7 +17,7 @@ const MOVED_MODULES: &[(&str, &[&str])] = &[
     ("proxy", &["skiff_network::proxy"]),
     ("cmd::config", &["skiff_config"]),
     ("cmd::notify", &["skiff_host::notify"]),
-    ("cmd::repositories", &["skiff_cluster::backup_key"]),
+    ("cmd::repositories", &["skiff::cmd::server::backup_key"]),
     ("cmd", &["skiff_cluster", "skiff_config"]),
     ("base::child", &["skiff_sandbox"]),
     ("base::nft", &["skiff_network::nft"]),

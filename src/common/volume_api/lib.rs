@@ -8,3 +8,6 @@ pub mod last_change;
 pub mod mirror;
 pub mod newest;
 pub mod relocation;
+
+/// The node's identity on a connection of its own, so that heartbeats do not queue behind uploads.
+pub const BULK_LOGIN: &str = "volume-backups";

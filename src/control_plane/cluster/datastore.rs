@@ -17,15 +17,16 @@ use sha2::{Digest, Sha256};
 use super::founding;
 use super::identities::open_identities;
 use super::join::{ClusterNetwork, retired, tokens};
+use super::settings::{DatastoreConfig, MemberSettings};
 use skiff_base::clock::ClockRef;
 use skiff_base::fs;
 use skiff_base::hex::hex;
 use skiff_base::service::Scope;
 use skiff_base::text;
-use skiff_config::{DatastoreConfig, NetworkConfig, ServerConfig};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{self, Pki, SharedFiles};
 use skiff_security::{Identity, random_bytes, sealed, tls};
+use skiff_settings::NetworkConfig;
 use skiff_store::{Etcd, EtcdError, EtcdErrorKind, EtcdOptions, External, ExternalError, RingLimits, Store};
 
 /// Timeout of the connection at startup. The service manager restarts the server afterwards.
@@ -75,6 +76,8 @@ pub struct OpenedDatastore {
     pub pki: Arc<Pki>,
     pub token: JoinToken,
     pub etcd: Etcd,
+    /// The networks of the cluster, which may differ from the configured ones.
+    pub network: NetworkConfig,
     /// Locks the data directory.
     pub lock: DataDirLock,
 }
@@ -83,9 +86,9 @@ pub struct DataDirLock {
     _file: Flock<File>,
 }
 
-/// Connects to etcd and opens the store. Sets the networks in `config` to those of the cluster.
+/// Connects to etcd and opens the store.
 pub async fn open(
-    config: &mut ServerConfig,
+    mut config: MemberSettings,
     datastore: &DatastoreConfig,
     clock: ClockRef,
     scope: &Scope,
@@ -101,10 +104,10 @@ pub async fn open(
     let (instance, lock) = take_instance(&folder)?;
     let etcd = connect(datastore).await?;
     let Identities { pki, token, note_secret } =
-        identities(config, &folder, &etcd, &clock).await.map_err(|error| explain(error, datastore))?;
+        identities(&mut config, &folder, &etcd, &clock).await.map_err(|error| explain(error, datastore))?;
     let external = External {
         etcd: etcd.clone(),
-        id: id_of(&config.node.name),
+        id: id_of(&config.name),
         dir: folder.join("db"),
         instance,
         clock,
@@ -120,7 +123,7 @@ pub async fn open(
         tracing::warn!("etcd has a retired token, as after a restore: storing the current one there");
         reseal(&etcd, note_secret, token.secret().to_owned()).await?;
     }
-    Ok(OpenedDatastore { store, pki, token, etcd, lock })
+    Ok(OpenedDatastore { store, pki, token, etcd, network: config.network, lock })
 }
 
 /// File that marks a data directory whose state is in etcd. It contains an ID that tells apart servers of the same
@@ -193,7 +196,7 @@ pub async fn connect(datastore: &DatastoreConfig) -> Result<Etcd> {
 }
 
 /// Certificates and token of the cluster, which the first server creates.
-async fn identities(config: &mut ServerConfig, folder: &Path, etcd: &Etcd, clock: &ClockRef) -> Result<Identities> {
+async fn identities(config: &mut MemberSettings, folder: &Path, etcd: &Etcd, clock: &ClockRef) -> Result<Identities> {
     if let Some(note) = etcd.note(SHARED).await? {
         return adopt(config, folder, etcd, note.to_vec(), clock).await;
     }
@@ -216,7 +219,7 @@ async fn identities(config: &mut ServerConfig, folder: &Path, etcd: &Etcd, clock
 }
 
 async fn adopt(
-    config: &mut ServerConfig,
+    config: &mut MemberSettings,
     folder: &Path,
     etcd: &Etcd,
     note: Vec<u8>,
@@ -255,7 +258,7 @@ async fn adopt(
 }
 
 /// Decrypts the shared data. Also returns the secret that has opened it.
-async fn open_note(config: &ServerConfig, folder: &Path, note: Vec<u8>) -> Result<(SharedData, String)> {
+async fn open_note(config: &MemberSettings, folder: &Path, note: Vec<u8>) -> Result<(SharedData, String)> {
     let secret_of = |token: &str| JoinToken::parse(token).secret().to_owned();
     let given = config.token.as_ref().map(|token| secret_of(&token.0));
     let is_retired = given.as_deref().map(|secret| retired::contains(folder, secret)).transpose()?;

@@ -5,7 +5,7 @@
 //! nodes in the same way, so machines need only one open port.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,6 @@ use super::cluster::{Member, PeerClient};
 use skiff_apiserver::subresources::connect::{BoxWire, Dialer};
 use skiff_base::address;
 use skiff_client::remote::read;
-use skiff_config::NodeConfig;
 use skiff_object::Status;
 use skiff_security::pki::{Pki, node_server};
 use skiff_security::{SecurityError, tls, x509};
@@ -49,21 +48,14 @@ pub struct ClusterDialer {
 }
 
 /// The node in this process.
-struct OwnNode {
-    name: String,
-    kubelet: SocketAddr,
+pub struct OwnNode {
+    pub name: String,
+    pub kubelet: SocketAddr,
 }
 
 impl ClusterDialer {
-    /// `node` is the one in this process, if there is one.
-    pub fn new(
-        pki: &Pki,
-        store: Store,
-        peer_client: PeerClient,
-        node: Option<&NodeConfig>,
-    ) -> Result<Self, SecurityError> {
+    pub fn new(pki: &Pki, store: Store, peer_client: PeerClient, own: Option<OwnNode>) -> Result<Self, SecurityError> {
         let kubelets = tls::client_config_as(pki.server_ca.pem(), pki.kubelet_client.current().clone())?;
-        let own = node.map(|node| OwnNode { name: node.name.clone(), kubelet: own_kubelet(node) });
         Ok(Self {
             authority: Authority::new(store.clone()),
             store,
@@ -216,12 +208,6 @@ impl Dialer for ClusterDialer {
             if tls { secure(self.unverified.clone(), host, wire).await } else { Ok(wire) }
         }))
     }
-}
-
-/// The loopback address of the kubelet in this process, which listens on all addresses.
-pub fn own_kubelet(node: &NodeConfig) -> SocketAddr {
-    let loopback: IpAddr = if node.ips[0].is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-    SocketAddr::new(loopback, node.kubelet_port)
 }
 
 async fn secure(config: Arc<ClientConfig>, name: &str, wire: BoxWire) -> io::Result<BoxWire> {

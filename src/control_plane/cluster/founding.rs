@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::peer_discovery;
 use crate::datastore;
+use crate::settings::MemberSettings;
 use skiff_base::fs;
-use skiff_config::ServerConfig;
 use skiff_store::Store;
 
 /// In `server`, and so outside of the store.
@@ -36,12 +36,12 @@ pub fn refuse_empty(server_dir: &Path, store: &Store) -> Result<()> {
 }
 
 /// Fails if the server has had a cluster, and has neither its store nor other servers to get it from. Changes nothing.
-pub fn refuse_lost_store(config: &ServerConfig) -> Result<()> {
+pub fn refuse_lost_store(config: &MemberSettings) -> Result<()> {
     let server_dir = config.data_dir.join("server");
     let knows_others = config.server.is_some()
         || server_dir.join("joined.json").exists()
         || !peer_discovery::last_known(&server_dir).is_empty();
-    if config.datastore.is_some() || datastore::has_embedded(&server_dir) || knows_others {
+    if config.has_state_in_etcd || datastore::has_embedded(&server_dir) || knows_others {
         return Ok(());
     }
     datastore::refuse_external(&server_dir)?;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 
+use crate::settings::MemberSettings;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
-use skiff_config::ServerConfig;
 use skiff_object::Timestamp;
 use skiff_security::join::JoinToken;
 use skiff_security::pki::Pki;
 
 pub async fn open_identities(
-    config: &ServerConfig,
+    config: &MemberSettings,
     server_dir: &Path,
     clock: ClockRef,
 ) -> Result<(Arc<Pki>, JoinToken)> {
@@ -44,16 +44,13 @@ pub async fn open_identities(
 }
 
 /// Names and addresses in the server's certificate.
-pub fn sans(config: &ServerConfig) -> Vec<String> {
+pub fn sans(config: &MemberSettings) -> Vec<String> {
     let network = &config.network;
     let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost"].map(str::to_owned);
     let mut sans: Vec<String> = names.into();
     sans.push(format!("kubernetes.default.svc.{}", network.cluster_domain));
-    sans.push(config.node.name.clone());
+    sans.push(config.name.clone());
     sans.extend(["127.0.0.1".to_owned(), "::1".to_owned(), network.api_service_ip().to_string()]);
-    let addresses = config.node.ips.iter().chain([&config.advertise_address, &config.bind_address]);
-    sans.extend(addresses.filter(|ip| !ip.is_unspecified()).map(ToString::to_string));
-    sans.extend(config.load_balancer.control_plane_vip.iter().map(ToString::to_string));
-    sans.extend(config.tls_sans.iter().cloned());
+    sans.extend(config.own_sans.iter().cloned());
     sans
 }

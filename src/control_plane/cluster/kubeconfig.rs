@@ -1,12 +1,10 @@
 //! The administrator's kubeconfig.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
 use skiff_base::fs;
-use skiff_config::ServerConfig;
 use skiff_security::kubeconfig;
 use skiff_security::pki::Pki;
 
@@ -21,12 +19,6 @@ pub struct Kubeconfig {
 }
 
 impl Kubeconfig {
-    pub fn of(config: &ServerConfig) -> Self {
-        let ip = if config.bind_address.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { config.bind_address };
-        let url = format!("https://{}", SocketAddr::new(ip, config.port));
-        Self { path: config.kubeconfig.clone(), mode: config.kubeconfig_mode, group: config.kubeconfig_group, url }
-    }
-
     /// Writes the kubeconfig with the current certificate of the administrator.
     pub fn write(&self, pki: &Pki) -> Result<()> {
         let text = kubeconfig::render(&self.url, pki.server_ca.pem(), &pki.admin.current().identity());

@@ -1,11 +1,9 @@
 //! What makes machines a cluster: membership, joining, certificates and encryption at rest.
 
 mod authority;
-pub mod backup_key;
 pub mod certificate;
 pub mod certificate_manager;
 pub mod cluster;
-pub mod dashboard;
 pub mod datastore;
 pub mod dialer;
 pub mod encryption;
@@ -13,7 +11,7 @@ pub mod founding;
 pub mod identities;
 pub mod join;
 pub mod kubeconfig;
-pub mod snapshot;
-#[cfg(test)]
-mod testing;
+pub mod settings;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod tunnel;

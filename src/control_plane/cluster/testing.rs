@@ -1,17 +1,22 @@
-//! Parts of a server for this crate's tests.
+//! Parts of a server for tests.
+
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
 use crate::join::tokens::JoinTokens;
+use crate::settings::AgentSettings;
 use skiff_apiserver::Api;
 use skiff_apiserver::testing::{NOW, World};
 use skiff_client::{Backend, Client, WatchStream};
 use skiff_object::{Answer, Call, Status, User};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::Pki;
+use skiff_settings::NetworkConfig;
 use skiff_store::Store;
 
 struct Local(Arc<Api>);
@@ -39,9 +44,22 @@ pub fn credentials(folder: &Path, store: &Store) -> (Arc<Pki>, Arc<JoinTokens>) 
     (Arc::new(pki), tokens)
 }
 
+/// The settings of the agent `edge-1`, which joins the server at `authority`.
+pub fn agent(data_dir: &Path, authority: &str, token: &str) -> AgentSettings {
+    AgentSettings {
+        data_dir: data_dir.to_owned(),
+        name: "edge-1".into(),
+        ips: vec![[127, 0, 0, 1].into()],
+        server: format!("https://{authority}").parse().unwrap(),
+        token: Some(token.parse().unwrap()),
+        heartbeat_interval: Duration::from_secs(10),
+        check_network: |_| Ok(()),
+    }
+}
+
 /// The settings of a cluster without address ranges.
-pub fn network() -> skiff_config::NetworkConfig {
-    skiff_config::NetworkConfig {
+pub fn network() -> NetworkConfig {
+    NetworkConfig {
         cluster_cidrs: Vec::new(),
         service_cidrs: Vec::new(),
         node_ports: 30_000..=32_767,

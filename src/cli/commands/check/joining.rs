@@ -10,12 +10,12 @@ use skiff_config::{AgentConfig, ServerConfig};
 pub async fn of_agent(config: &AgentConfig, may_wait: bool) -> Finding {
     // Such a node runs without its servers, and may be upgraded meanwhile.
     let has_joined = agent::certificates(&config.data_dir).is_ok_and(|all| !all.is_empty());
-    finding(probe::try_agent(config).await, may_wait || has_joined)
+    finding(probe::try_agent(&config.into()).await, may_wait || has_joined)
 }
 
 /// Finds nothing for a server that needs no token: the first one, one that has joined, or one with its state in etcd.
 pub async fn of_server(config: &ServerConfig, may_wait: bool) -> Option<Finding> {
-    if let Err(error) = founding::refuse_lost_store(config) {
+    if let Err(error) = founding::refuse_lost_store(&config.into()) {
         return Some(Finding::Error(format!("{error:#}")));
     }
 

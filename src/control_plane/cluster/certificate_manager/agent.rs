@@ -8,21 +8,21 @@ use futures_util::future::BoxFuture;
 
 use super::{CertificateSet, Problem};
 use crate::join::agent::{AgentCredentials, JoinError, renew};
-use skiff_config::AgentConfig;
+use crate::settings::AgentSettings;
 use skiff_object::Timestamp;
 
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub struct AgentCertificates {
-    config: Arc<AgentConfig>,
+    config: Arc<AgentSettings>,
     credentials: AgentCredentials,
     /// The renewed certificates are in use, but not saved.
     is_unsaved: Arc<AtomicBool>,
 }
 
 impl AgentCertificates {
-    pub fn new(config: Arc<AgentConfig>, credentials: AgentCredentials) -> Self {
+    pub fn new(config: Arc<AgentSettings>, credentials: AgentCredentials) -> Self {
         Self { config, credentials, is_unsaved: Arc::default() }
     }
 

@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::{Member, SERVER, peer_discovery};
 use crate::join::ClusterNetwork;
 use crate::join::agent::{JoinError, ask_as, saved_password};
+use crate::settings::MemberSettings;
 use crate::{datastore, encryption, founding};
 use skiff_base::fs;
 use skiff_client::remote::Endpoint;
-use skiff_config::{NetworkConfig, ServerConfig};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::Pki;
+use skiff_settings::NetworkConfig;
 use skiff_transport::Route;
 
 const RETRY: Duration = Duration::from_secs(3);
@@ -53,16 +54,16 @@ struct JoinedCluster {
     members: Vec<Member>,
 }
 
-/// The configuration with the cluster's networks, and the known servers.
+/// The cluster's networks, and the known servers.
 pub struct Prepared {
-    pub config: ServerConfig,
+    pub network: NetworkConfig,
     /// This server joined, or will join, an existing cluster.
     pub joins: bool,
     pub members: Vec<Member>,
 }
 
 /// Fetches certificates and networks from `--server`, unless a previous start has.
-pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
+pub async fn prepare(config: MemberSettings) -> Result<Prepared> {
     let folder = config.data_dir.join("server");
     let file = folder.join("joined.json");
     let mut members = peer_discovery::last_known(&folder);
@@ -71,7 +72,7 @@ pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
         None if config.server.is_none() => {
             // A founder that has lost its store still has the CAs, so agents would obey an empty cluster of its own.
             founding::refuse_lost_store(&config)?;
-            let joins = config.datastore.is_none() && !datastore::has_embedded(&folder) && !members.is_empty();
+            let joins = !config.has_state_in_etcd && !datastore::has_embedded(&folder) && !members.is_empty();
             if joins {
                 tracing::warn!(
                     "the store is missing, so this server joins the servers that it knew; to found a new cluster instead, \
@@ -79,12 +80,12 @@ pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
                     folder.display()
                 );
             }
-            return Ok(Prepared { config, joins, members });
+            return Ok(Prepared { network: config.network, joins, members });
         }
         None => {
             if datastore::has_embedded(&folder) {
                 // A founding member. It may use --server to find the others after they moved.
-                return Ok(Prepared { config, joins: false, members });
+                return Ok(Prepared { network: config.network, joins: false, members });
             }
             let joined = fetch(&config, &folder).await?;
             fs::write_atomic(&file, &serde_json::to_vec(&joined)?, 0o600)?;
@@ -96,23 +97,25 @@ pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
     network.backend = config.backend.unwrap_or(network.backend);
     if network != config.network {
         tracing::info!("using the networks of the cluster instead of those in this server's configuration");
-        config.network = network;
     }
     let told = joined.members.into_iter().filter(|it| members.iter().all(|known| known.id != it.id));
     members.extend(told.collect::<Vec<_>>());
-    Ok(Prepared { config, joins: true, members })
+    Ok(Prepared { network, joins: true, members })
 }
 
-async fn fetch(config: &ServerConfig, folder: &Path) -> Result<JoinedCluster> {
+async fn fetch(config: &MemberSettings, folder: &Path) -> Result<JoinedCluster> {
     let server = config.server.as_ref().context("--server is required to join a cluster")?;
     let token = config.token.as_ref().map(|token| JoinToken::parse(&token.0));
     let token = token.context("--token or --token-file is required: `skiff token` prints the token on a server")?;
     let endpoint = Endpoint { host: server.host.clone(), port: server.port };
-    let runs_node = config.run_node && !config.witness;
     let own = JoinServerRequest {
-        name: config.node.name.clone(),
+        name: config.name.clone(),
         version: skiff_base::version::VERSION.to_owned(),
-        node_password: if runs_node { Some(saved_password(&config.data_dir)?.unwrap_or_default()) } else { None },
+        node_password: if config.runs_node {
+            Some(saved_password(&config.data_dir)?.unwrap_or_default())
+        } else {
+            None
+        },
     };
     let body = serde_json::to_vec(&own)?;
     fs::private_dir(folder)?;
@@ -123,8 +126,8 @@ async fn fetch(config: &ServerConfig, folder: &Path) -> Result<JoinedCluster> {
                 let given: JoinServerResponse =
                     serde_json::from_slice(&answer).context("unexpected response from the server")?;
                 // Before the keys are stored: a later start without --server would found a cluster with them.
-                if runs_node {
-                    skiff_config::ranges::refuse_to_join(&given.network.clone().into())?;
+                if config.runs_node {
+                    (config.check_network)(&given.network.clone().into())?;
                 }
                 Pki::adopt(&folder.join("tls"), &given.files)?;
                 if !given.keys.is_empty() {

@@ -27,8 +27,7 @@ pub use leader_forwarder::RemoteLeader;
 pub use member_directory::MemberDirectory;
 pub use peer_client::{MemberHealth, PeerClient};
 pub use peer_discovery::last_known;
-pub use serve::ClusterServer;
-pub(crate) use serve::parse_body;
+pub use serve::{ClusterServer, SealedWithToken, parse_body};
 pub use witness::WitnessServer;
 
 pub const SERVER: &str = "/v1-skiff/server";

@@ -1,5 +1,4 @@
-//! Endpoints for the other servers, for joining ones, and for `skiff member`, `skiff snapshot` and `skiff
-//! secrets-encrypt`.
+//! Endpoints for the other servers, for joining ones, and for `skiff member` and `skiff secrets-encrypt`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use http::{HeaderMap, Uri};
 
 use super::join::{JoinServerRequest, JoinServerResponse};
@@ -25,20 +24,16 @@ use crate::certificate_manager::ServerCertificates;
 use crate::encryption::{self, Encryption};
 use crate::join::agent_token;
 use crate::join::tokens::JoinTokens;
-use crate::{backup_key, snapshot};
 use skiff_apiserver::Api;
 use skiff_apiserver::answer::{read_body, read_body_up_to};
 use skiff_apiserver::context::{RequestContext, RequestState};
 use skiff_apiserver::extension::{Reply, begin_audit};
-use skiff_backup::Backup;
-use skiff_backup::repositories::Repositories;
 use skiff_base::service::Scope;
-use skiff_config::NetworkConfig;
-use skiff_config::values::SecretText;
 use skiff_object::{Reason, Status};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{Pki, SERVER_USER};
 use skiff_security::rotation;
+use skiff_settings::{NetworkConfig, SecretText};
 use skiff_store::network::BODY_BYTES_MAX;
 use skiff_store::{Change, ChangeError, PeerRequest, Role};
 
@@ -56,12 +51,20 @@ pub struct ClusterServer {
     pub certificates: ServerCertificates,
     pub network: NetworkConfig,
     pub data_dir: PathBuf,
-    /// `None` if the state is in etcd, like `encryption`.
-    pub backup: Option<Arc<Backup>>,
+    /// `None` if the state is in etcd.
     pub encryption: Option<Encryption>,
     pub tokens: Arc<JoinTokens>,
     /// `None` without `--volume-backups`.
-    pub repositories: Option<Arc<Repositories>>,
+    pub sealed: Option<Box<dyn SealedWithToken>>,
+}
+
+/// Data outside of the cluster that the join token opens.
+pub trait SealedWithToken: Send + Sync {
+    /// Lets the new token open the keys. A failure is retried in the background.
+    fn reseal(&self) -> BoxFuture<'_, ()>;
+
+    /// Called when the cluster's own keys have followed the token too.
+    fn after_rotation(&self);
 }
 
 impl ClusterServer {
@@ -100,7 +103,7 @@ impl ClusterServer {
         }))
     }
 
-    /// Routes for servers, for administrators, for both, and for the backups of nodes.
+    /// Routes for servers, for administrators, and for both.
     pub fn routes(self: Arc<Self>) -> Router {
         let only = |allowed: AllowedClients| from_fn_with_state((self.clone(), allowed), check);
         let servers = Router::new()
@@ -119,7 +122,6 @@ impl ClusterServer {
         let administrators = Router::new()
             .route(certificate::ROTATE, post(certificate::rotate))
             .route(certificate::ROTATE_CA, post(certificate::rotate_ca))
-            .route(snapshot::PATH, post(save))
             .route(encryption::PATH, get(encryption_state).post(change_encryption))
             .route_layer(only(AllowedClients::Administrators));
         let both = Router::new()
@@ -128,8 +130,12 @@ impl ClusterServer {
             .route(PROMOTE, post(promote))
             .route(ROTATE_TOKEN, post(rotate_token))
             .route_layer(only(AllowedClients::Both));
-        let nodes = self.repositories.clone().map(|it| skiff_volume_gateway::routes(self.api.clone(), it));
-        servers.merge(administrators).merge(both).with_state(self).merge(nodes.unwrap_or_default())
+        servers.merge(administrators).merge(both).with_state(self)
+    }
+
+    /// Opens the `routes` of another component to administrators only.
+    pub fn for_administrators(self: Arc<Self>, routes: Router) -> Router {
+        routes.route_layer(from_fn_with_state((self, AllowedClients::Administrators), check))
     }
 
     async fn check(&self, allowed: AllowedClients, progress: &RequestState, headers: &HeaderMap) -> Result<(), Status> {
@@ -412,12 +418,11 @@ async fn replace_token_and_keys(server: &ClusterServer, secret: &str) -> Result<
 
     // The old token opens the keys in earlier snapshots and at the destination, so later data needs others.
     let encrypting = OptionFuture::from(server.encryption.as_ref().map(Encryption::rotate_generated_key));
-    let resealing = OptionFuture::from(server.repositories.as_deref().map(backup_key::reseal_soon));
+    let resealing = OptionFuture::from(server.sealed.as_deref().map(SealedWithToken::reseal));
     let (encrypted, _) = tokio::join!(encrypting, resealing);
 
-    // The destination and the new token restore a site only with a snapshot that this token opens.
-    if let Some(backup) = server.backup.as_ref().filter(|_| server.repositories.is_some()) {
-        backup.take_soon();
+    if let Some(sealed) = &server.sealed {
+        sealed.after_rotation();
     }
     encrypted.transpose()?;
     Ok(rotated)
@@ -432,15 +437,6 @@ async fn announce_agent_token(State(server): ServerState, body: Body) -> Result<
     Ok(Reply::text(String::new()))
 }
 
-async fn save(State(server): ServerState, body: Body) -> Result<Reply, Status> {
-    let body = read_body(body).await?;
-    let Some(backup) = &server.backup else {
-        let why = "the state is in etcd (--datastore-endpoint): save it with `etcdctl snapshot save`";
-        return Err(Status::new(Reason::Conflict, why));
-    };
-    Ok(Reply::json(&snapshot::take(backup, parse_body(&body)?).await?))
-}
-
 async fn encryption_state(State(server): ServerState) -> Result<Reply, Status> {
     Ok(server.encryption()?.views().await)
 }
@@ -453,7 +449,7 @@ async fn answer_encryption(State(server): ServerState, uri: Uri, body: Body) -> 
     server.encryption()?.answer_server(uri.path(), &read_body_up_to(body, BODY_BYTES_MAX).await?).await
 }
 
-pub(crate) fn parse_body<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, Status> {
+pub fn parse_body<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, Status> {
     serde_json::from_slice(body).map_err(|error| Status::bad_request(format!("invalid request body: {error}")))
 }
 
@@ -483,10 +479,9 @@ mod tests {
             pki,
             network,
             data_dir: folder.to_owned(),
-            backup: None,
             encryption: None,
             tokens,
-            repositories: None,
+            sealed: None,
         })
     }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+use crate::settings::EncryptionConfig;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
 use skiff_base::seal::{SealError, SealRef};
-use skiff_config::EncryptionConfig;
 use skiff_object::Timestamp;
 use skiff_security::encryption::config::Config;
 use skiff_security::encryption::{Keyring, View};

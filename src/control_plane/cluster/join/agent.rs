@@ -3,35 +3,32 @@
 pub mod probe;
 mod repair;
 
-use std::io::Read;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use futures_util::future::select_ok;
 use http::header;
 use http_body_util::Full;
 use serde::{Deserialize, Serialize};
 
-use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER, predecessor};
+use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER, predecessor};
+use crate::settings::AgentSettings;
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
 use skiff_base::hex::hex;
 use skiff_client::Client;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
-use skiff_config::components::Components;
-use skiff_config::images::ClusterImages;
-use skiff_config::offline::Offline;
-use skiff_config::{AgentConfig, NetworkConfig, node_name, ranges};
 use skiff_object::{Reason, Status, Timestamp, User, kind};
-use skiff_offline::Storage;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
 use skiff_security::pki::{FORMER_HASHES, node_client};
 use skiff_security::{Identity, ca, random_bytes, tls, x509};
+use skiff_settings::{NetworkConfig, ServerUrl};
 use skiff_transport::{Connector, Route};
 use skiff_tunnel::ServerPool;
 
@@ -60,7 +57,6 @@ const PASSWORD: &str = "node-password";
 const NEXT_PASSWORD: &str = "node-password.next";
 const OFFLINE_COPY: &str = "offline-copy";
 const OFFLINE_KEY: &str = "offline-key";
-const KEY_BYTES: std::ops::Range<usize> = 16..4_096;
 
 /// Result of joining: credentials and configuration of the node.
 pub struct JoinedNode {
@@ -69,8 +65,9 @@ pub struct JoinedNode {
     pub client_ca: String,
     pub network: NetworkConfig,
     pub server_predates_policies: bool,
-    pub components: Components,
-    pub images: ClusterImages,
+    /// The names of the packaged components that the servers disable.
+    pub disabled: BTreeSet<String>,
+    pub images: InheritedImages,
     /// All this is from an earlier start.
     pub is_offline: bool,
 }
@@ -111,7 +108,7 @@ impl AgentCredentials {
 
 /// Joins the server and retries until it responds. A wrong token is a permanent error. If the server cannot be reached,
 /// an agent that has joined before starts with its last response.
-pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
+pub async fn join(config: &AgentSettings) -> Result<JoinedNode> {
     let files = AgentFiles(config.data_dir.join("agent"));
     fs::private_dir(&files.0)?;
     files.repair()?;
@@ -128,9 +125,8 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
         match ask(config, &files, NODE_AT_START).await {
             Ok(answer) => {
                 if !files.at(JOINED).exists() {
-                    ranges::refuse_to_join(&answer.network.clone().into())?;
+                    (config.check_network)(&answer.network.clone().into())?;
                 }
-                node_name::remember_for_agent(&files.0, &config.node.name);
                 match files.save(&answer) {
                     // The kubelet has to run to free space. The next start asks again.
                     Err(error) if fs::is_disk_full(&*error) => tracing::warn!("disk full: {error:#}"),
@@ -144,7 +140,7 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                         "{} is empty or damaged: put it back from a backup, or run `kubectl delete node {}` and restart \
                          this agent with a valid --token",
                         files.at(PASSWORD).display(),
-                        config.node.name
+                        config.name
                     );
                     let Some(answer) = saved else { return Err(error.context(advice)) };
                     tracing::error!("{advice}. Until then, this node cannot renew its certificates");
@@ -188,41 +184,22 @@ async fn is_any_listening(servers: &[Endpoint]) -> bool {
     select_ok(connectors.map(Connector::connect)).await.is_ok()
 }
 
-/// Where the agent keeps its copy of the cluster's objects. Removes one that is not wanted.
-pub fn offline_storage(config: &AgentConfig) -> Result<Option<Storage>> {
-    let files = AgentFiles(config.data_dir.join("agent"));
-    let secret = match &config.offline {
-        Offline::Disabled => {
-            remove_offline_copy(config)?;
-            return Ok(None);
-        }
-        Offline::WithOwnKey => files.ensure(OFFLINE_KEY, || Ok(hex(&random_bytes::<32>())))?.into_bytes(),
-        Offline::WithKeyFile(path) => {
-            fs::remove_if_exists(&files.at(OFFLINE_KEY))?;
-            let mut key = Vec::new();
-            let read = std::fs::File::open(path).and_then(|file| file.take(KEY_BYTES.end as u64).read_to_end(&mut key));
-            read.with_context(|| format!("cannot read --offline-key-file {}", path.display()))?;
-            ensure!(KEY_BYTES.contains(&key.len()), "--offline-key-file must have 16 to 4,095 bytes");
-            key
-        }
-    };
-    // A renamed node has other pods.
-    let secret = [&secret, config.node.name.as_bytes()].join(&0);
-    Ok(Some(Storage { file: files.at(OFFLINE_COPY), secret }))
+/// The file of the agent's offline copy. Joining removes a copy that is of another cluster.
+pub fn offline_copy_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent").join(OFFLINE_COPY)
 }
 
-/// Without the copy, pods need a server to start.
-pub fn remove_offline_copy(config: &AgentConfig) -> Result<()> {
-    remove_offline_copy_in(&config.data_dir)
+/// The generated key of the offline copy.
+pub fn own_offline_key(data_dir: &Path) -> Result<String> {
+    AgentFiles(data_dir.join("agent")).ensure(OFFLINE_KEY, || Ok(hex(&random_bytes::<32>())))
 }
 
-/// Works as [`remove_offline_copy`] does, for an agent that has ended.
-pub fn remove_offline_copy_in(data_dir: &Path) -> Result<()> {
-    Ok(fs::remove_if_exists(&data_dir.join("agent").join(OFFLINE_COPY))?)
+pub fn remove_own_offline_key(data_dir: &Path) -> Result<()> {
+    Ok(fs::remove_if_exists(&data_dir.join("agent").join(OFFLINE_KEY))?)
 }
 
 /// Joins again with the same keys to renew the certificates. They are used at once and kept for the next start.
-pub async fn renew(config: &AgentConfig, credentials: &AgentCredentials) -> Result<(), JoinError> {
+pub async fn renew(config: &AgentSettings, credentials: &AgentCredentials) -> Result<(), JoinError> {
     let files = AgentFiles(config.data_dir.join("agent"));
     let answer = ask(config, &files, NODE).await?;
     credentials.kubelet.replace(files.identity(KUBELET, &answer.kubelet)?)?;
@@ -236,7 +213,11 @@ pub async fn renew(config: &AgentConfig, credentials: &AgentCredentials) -> Resu
 /// After an offline start, gets the response that the start has missed. It may have new CAs, which the next start needs.
 ///
 /// Fails if the cluster has deleted this node, or has given its name to another machine.
-pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCredentials, uplink: &Client) -> Result<()> {
+pub async fn renew_when_reachable(
+    config: &AgentSettings,
+    credentials: &AgentCredentials,
+    uplink: &Client,
+) -> Result<()> {
     let mut failures = 0;
     let error = loop {
         failures += 1;
@@ -258,7 +239,7 @@ pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCrede
 /// Proves the node's password again while the agent runs. Fails if the cluster has given the name to another machine.
 ///
 /// A Node that merely has no password, as after a restore, is no reason to stop its pods.
-pub async fn confirm_name(config: &AgentConfig, credentials: &AgentCredentials) -> Result<(), Disowned> {
+pub async fn confirm_name(config: &AgentSettings, credentials: &AgentCredentials) -> Result<(), Disowned> {
     let error = loop {
         match renew(config, credentials).await {
             Ok(()) => return Ok(()),
@@ -279,17 +260,17 @@ pub async fn confirm_name(config: &AgentConfig, credentials: &AgentCredentials) 
 /// Whether the failure of a join shows that the node's name is no longer this machine's.
 ///
 /// A wrong clock, a damaged password or a faulty request gets a node rejected too, and says nothing about its pods.
-async fn is_disowned(config: &AgentConfig, credentials: &AgentCredentials, error: &anyhow::Error) -> bool {
+async fn is_disowned(config: &AgentSettings, credentials: &AgentCredentials, error: &anyhow::Error) -> bool {
     let is_refused = error.downcast_ref::<Rejected>().is_some_and(|rejected| !rejected.0.is(Reason::BadRequest));
     let has_password = AgentFiles(config.data_dir.join("agent")).has_damaged_password().is_ok_and(|damaged| !damaged);
-    if !is_refused || !has_password || !is_of_node(&credentials.kubelet, &config.node.name) {
+    if !is_refused || !has_password || !is_of_node(&credentials.kubelet, &config.name) {
         return false;
     }
 
     // Any answer about the Node shows that the server accepts the certificate.
-    let user = User::named(&node_client(&config.node.name).common_name, &[]);
+    let user = User::named(&node_client(&config.name).common_name, &[]);
     let client = Client::new(credentials.backend.clone(), user, "skiff-agent");
-    matches!(tokio::time::timeout(RESPONSE_TIMEOUT, client.find(&kind::NODE, "", &config.node.name)).await, Ok(Ok(_)))
+    matches!(tokio::time::timeout(RESPONSE_TIMEOUT, client.find(&kind::NODE, "", &config.name)).await, Ok(Ok(_)))
 }
 
 /// The refusal of a mistyped --node-name says nothing about the name under which the pods run.
@@ -435,8 +416,6 @@ impl AgentFiles {
     }
 }
 
-type ServerUrl = skiff_config::values::ServerUrl;
-
 /// The servers of a cluster, as `host:port`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -455,7 +434,7 @@ fn authority_of(url: &ServerUrl) -> String {
 }
 
 /// Saves the server list, because the one at `--server` may be gone at the next start.
-pub fn save_servers(config: &AgentConfig, servers: &[Endpoint]) -> Result<()> {
+pub fn save_servers(config: &AgentSettings, servers: &[Endpoint]) -> Result<()> {
     let known =
         Servers { seed: authority_of(&config.server), servers: servers.iter().map(Endpoint::authority).collect() };
     let path = AgentFiles(config.data_dir.join("agent")).at(SERVERS);
@@ -463,7 +442,7 @@ pub fn save_servers(config: &AgentConfig, servers: &[Endpoint]) -> Result<()> {
 }
 
 /// Sends the join request to each server in turn until one responds.
-async fn ask(config: &AgentConfig, files: &AgentFiles, path: &str) -> Result<JoinResponse, JoinError> {
+async fn ask(config: &AgentSettings, files: &AgentFiles, path: &str) -> Result<JoinResponse, JoinError> {
     let token = config.token.as_ref().map(|token| JoinToken::parse(&token.0));
     let before = files.answer().ok().flatten(); // the new response replaces a corrupted one
     if token.is_none() && before.is_none() {
@@ -475,7 +454,7 @@ async fn ask(config: &AgentConfig, files: &AgentFiles, path: &str) -> Result<Joi
     let client_identity = client_identity.filter(|identity| DynamicCertificate::new(identity.clone()).is_ok());
     // A node of a migrated cluster proves its name with what its former distribution gave it.
     let root = Path::new("/");
-    let client_identity = client_identity.or_else(|| predecessor::identity(root, &config.node.name));
+    let client_identity = client_identity.or_else(|| predecessor::identity(root, &config.name));
     if token.is_none() && client_identity.is_none() {
         let key = files.at(KUBELET).with_extension("key");
         let lost =
@@ -487,10 +466,10 @@ async fn ask(config: &AgentConfig, files: &AgentFiles, path: &str) -> Result<Joi
 
     let servers = files.candidates(&config.server);
     let limit = if before.is_some() || servers.len() > 1 { RESPONSE_TIMEOUT } else { Duration::MAX };
-    let name = &config.node.name;
+    let name = &config.name;
     let request = JoinRequest {
         node_name: name.clone(),
-        addresses: config.node.ips.clone(),
+        addresses: config.ips.clone(),
         password: files.ensure(password_file, first_password)?,
         kubelet: ca::request(&files.key(KUBELET)?)?,
         proxy: ca::request(&files.key(PROXY)?)?,
@@ -631,16 +610,16 @@ fn compare_clocks(headers: &http::HeaderMap, now_nanos: i128) -> Result<(), Join
     }
 }
 
-fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Result<JoinedNode> {
+fn joined(config: &AgentSettings, files: &AgentFiles, answer: JoinResponse) -> Result<JoinedNode> {
     let authority = fs::read_if_exists(&files.at(AUTHORITY))?;
     let Some(authority) = authority else { bail!("{} is missing", files.at(AUTHORITY).display()) };
     let kubelet = DynamicCertificate::new(files.identity(KUBELET, &answer.kubelet)?)?;
     let proxy = DynamicCertificate::new(files.identity(PROXY, &answer.proxy)?)?;
     let serving = DynamicCertificate::new(files.identity(SERVING, &answer.serving)?)?;
-    let heartbeat = config.node.kubelet.heartbeat_interval;
+    let heartbeat = config.heartbeat_interval;
     let logins = vec![
         Login {
-            user: node_client(&config.node.name).common_name,
+            user: node_client(&config.name).common_name,
             tls: tls::client_config_as(&authority, kubelet.clone())?,
             // The answer to a heartbeat makes a ping unnecessary.
             ping_interval: heartbeat + Duration::from_secs(1),
@@ -651,7 +630,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
             ping_interval: (6 * heartbeat).min(IDLE_MAX),
         },
         Login {
-            user: skiff_volume_gateway::BULK_LOGIN.to_owned(),
+            user: skiff_volume_api::BULK_LOGIN.to_owned(),
             tls: tls::client_config_as(&authority, kubelet.clone())?,
             ping_interval: IDLE_MAX,
         },
@@ -663,7 +642,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
     let (seed, advertised) = (endpoint_of(&config.server), files.servers(&config.server));
     Ok(JoinedNode {
         credentials: AgentCredentials {
-            backend: ServerPool::new(&config.node.name, seed, advertised, logins),
+            backend: ServerPool::new(&config.name, seed, advertised, logins),
             kubelet,
             proxy,
             serving,
@@ -673,7 +652,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
         client_ca: answer.client_ca,
         server_predates_policies: answer.network.has_policies.is_none(),
         network: answer.network.into(),
-        components: answer.disabled,
+        disabled: answer.disabled,
         images: answer.images,
         is_offline: false,
     })
@@ -704,17 +683,7 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let file = folder.path().join("empty");
         std::fs::write(&file, "").unwrap();
-        let flags = format!(
-            "skiff agent --server=https://{} --token=sesame --node-name=edge-1 --node-ip=127.0.0.1 --data-dir={} --config={}",
-            silent.local_addr().unwrap(),
-            folder.path().display(),
-            file.display()
-        );
-        let Ok(skiff_config::Task::Agent(config)) =
-            skiff_config::parse(Vec::from_iter(flags.split(' ').map(Into::into)))
-        else {
-            panic!("no agent")
-        };
+        let config = crate::testing::agent(folder.path(), &silent.local_addr().unwrap().to_string(), "sesame");
 
         let Err(JoinError::Final(error)) = ask(&config, &AgentFiles(file), "/").await else { panic!("not final") };
         assert!(format!("{error:#}").contains("/empty"), "{error:#}");

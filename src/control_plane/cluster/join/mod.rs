@@ -20,16 +20,14 @@ mod tests;
 pub mod token_record;
 pub mod tokens;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use skiff_config::NetworkConfig;
-use skiff_config::components::Components;
-use skiff_config::images::ClusterImages;
-use skiff_settings::Backend;
+use skiff_settings::{Backend, NetworkConfig};
 
 pub const AUTHORITIES: &str = "/v1-skiff/cacerts";
 const NODE: &str = "/v1-skiff/node";
@@ -64,9 +62,17 @@ struct JoinResponse {
     network: ClusterNetwork,
     /// Packaged components that the servers disable.
     #[serde(default)]
-    disabled: Components,
+    disabled: BTreeSet<String>,
     #[serde(default)]
-    images: ClusterImages,
+    images: InheritedImages,
+}
+
+/// The settings of images that agents inherit from the server that they join.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct InheritedImages {
+    pub embedded_registry: bool,
+    pub system_default_registry: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -8,13 +8,13 @@ use super::agent::saved_password;
 use super::name_claim::{NodeState, Password, decide_for_server};
 use super::passwords::StoredPassword;
 use super::server::node_state;
+use crate::settings::MemberSettings;
 use skiff_apiserver::Api;
-use skiff_config::ServerConfig;
 use skiff_object::kind::NODE;
 
 /// Fails if the Node with this server's name belongs to another machine.
-pub async fn check(api: &Api, config: &ServerConfig) -> Result<()> {
-    let name = &config.node.name;
+pub async fn check(api: &Api, config: &MemberSettings) -> Result<()> {
+    let name = &config.name;
     let key = NODE.key("", name);
     // The usual start waits for no leader.
     if node_state(api.state().get(&key)) == NodeState::ControlPlane {

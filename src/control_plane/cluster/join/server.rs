@@ -1,5 +1,6 @@
 //! The server's side of joining nodes, and the routes that use the join token.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +14,10 @@ use http::{HeaderMap, Method, Uri, header};
 use super::api_names::ApiNames;
 use super::name_claim::{Grant, NameClaim, NodeState, Password, Refusal, Token, decide_for_server};
 use super::passwords::StoredPassword;
-use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER};
+use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER};
 use crate::certificate::agents;
 use crate::certificate_manager;
 use crate::cluster::{ClusterServer, JoinServerRequest, SERVER, parse_body};
-use crate::dashboard;
 use crate::tunnel::TunnelServer;
 use skiff_apiserver::answer::read_body;
 use skiff_apiserver::audit;
@@ -26,14 +26,12 @@ use skiff_apiserver::extension::{Extension, Reply, begin_audit};
 use skiff_apiserver::subresources::connect::ask_kubelet;
 use skiff_base::clock::ClockRef;
 use skiff_client::Client;
-use skiff_config::NetworkConfig;
-use skiff_config::components::{self, Components};
-use skiff_config::images::ClusterImages;
 use skiff_object::names;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp, User};
 use skiff_security::ca::{Authority, LEAF_LIFETIME, Subject};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{Pki, node_client, node_server};
+use skiff_settings::NetworkConfig;
 
 /// A node that starts after a power cut may wait this long for its former process not to answer.
 const RUNNING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,8 +47,9 @@ const AGENT_TOKEN_USER: &str = "system:skiff:agent-token";
 pub struct JoinServer {
     pub pki: Arc<Pki>,
     pub network: NetworkConfig,
-    pub components: Components,
-    pub images: ClusterImages,
+    /// The names of the packaged components that are disabled.
+    pub disabled: BTreeSet<String>,
+    pub images: InheritedImages,
     /// Has access to the Secrets with the node passwords.
     pub client: Client,
     pub clock: ClockRef,
@@ -72,9 +71,7 @@ impl Extension for JoinServer {
         let routes =
             Router::new().route(AUTHORITIES, get(authorities)).route(NODE, post(node)).route(SERVER, post(server));
         let (cluster, tunnels) = (self.cluster.clone().routes(), self.tunnels.clone().routes());
-        let has_dashboard = self.components.has(&components::DASHBOARD);
-        let dashboard = if has_dashboard { dashboard::routes(self.cluster.api.clone()) } else { Router::new() };
-        routes.with_state(self).merge(cluster).merge(tunnels).merge(dashboard)
+        routes.with_state(self).merge(cluster).merge(tunnels)
     }
 
     fn metrics(&self) -> String {
@@ -223,7 +220,7 @@ impl JoinServer {
             server_ca: self.pki.server_ca.pem().to_owned(),
             client_ca: self.pki.client_ca.anchors_pem(),
             network: (&self.network).into(),
-            disabled: self.components.clone(),
+            disabled: self.disabled.clone(),
             images: self.images.clone(),
         };
 

@@ -9,14 +9,13 @@ use super::agent::{certificates, join};
 use super::{JoinRequest, JoinResponse, PROXY_USER};
 use crate::certificate_manager::test_server::{Join, TestServer, after, get, now_secs};
 use crate::certificate_manager::{AgentCertificates, CertificateSet};
-use crate::testing::network;
+use crate::testing::{agent, network};
 use skiff_base::service::Scope;
-use skiff_config::components::Components;
-use skiff_config::{self as config, NetworkConfig, Task};
 use skiff_security::ca::{LEAF_LIFETIME, Subject};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{Pki, node_client, node_server};
 use skiff_security::rotation;
+use skiff_settings::NetworkConfig;
 
 const NODE: &str = "system:node:edge-1";
 /// Long enough for one use on a busy machine.
@@ -42,7 +41,7 @@ fn admitting(pki: &Arc<Pki>, is_long: &Arc<AtomicBool>, is_closed: &Arc<AtomicBo
             server_ca: pki.server_ca.pem().to_owned(),
             client_ca: pki.client_ca.pem().to_owned(),
             network: (&network()).into(),
-            disabled: Components::default(),
+            disabled: Default::default(),
             images: Default::default(),
         };
         Some(serde_json::to_string(&answer).unwrap())
@@ -56,19 +55,7 @@ async fn an_agent_renews_its_certificates_at_its_server() {
     let (is_long, is_closed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let scope = Scope::root("test");
     let (_, server) = TestServer::start(&pki, &scope, admitting(&pki, &is_long, &is_closed)).await;
-    let flags = [
-        "skiff".to_owned(),
-        "agent".to_owned(),
-        format!("--server=https://{}", server.authority()),
-        "--token=sesame".to_owned(),
-        "--node-name=edge-1".to_owned(),
-        "--node-ip=127.0.0.1".to_owned(),
-        format!("--data-dir={}", folder.path().join("data").display()),
-        format!("--config={}", folder.path().join("config.yaml").display()),
-    ];
-    std::fs::write(folder.path().join("config.yaml"), "").unwrap();
-    let Task::Agent(config) = config::parse(flags.map(Into::into)).unwrap() else { panic!("no agent") };
-    let config = Arc::new(*config);
+    let config = Arc::new(agent(&folder.path().join("data"), &server.authority(), "sesame"));
 
     let credentials = join(&config).await.unwrap().credentials;
     let (ends, serving) = (credentials.ends_secs(), credentials.serving.identity());
@@ -117,19 +104,12 @@ async fn an_agent_follows_a_ca_rotation_with_its_old_token() {
     let folder = tempfile::tempdir().unwrap();
     let open = || Arc::new(Pki::open(&folder.path().join("tls"), vec!["127.0.0.1".into()], now_secs()).unwrap());
     let token = JoinToken::new("server", "sesame", open().server_ca.pem()).reveal();
-    let (scope, data_dir, file) = (Scope::root("test"), folder.path().join("data"), folder.path().join("config.yaml"));
+    let (scope, data_dir) = (Scope::root("test"), folder.path().join("data"));
     let restart_both = async || {
         let pki = open();
         let (_, server) =
             TestServer::start(&pki, &scope, admitting(&pki, &Arc::new(true.into()), &Arc::default())).await;
-        let settings = serde_json::json!({
-            "token": token, "data-dir": data_dir,
-            "node-name": "edge-1", "node-ip": "127.0.0.1",
-        });
-        std::fs::write(&file, settings.to_string()).unwrap();
-        let url = format!("https://{}", server.authority());
-        let flags = ["skiff", "agent", "--server", &url, "--config", file.to_str().unwrap()];
-        let Task::Agent(config) = config::parse(flags.map(Into::into)).unwrap() else { panic!("no agent") };
+        let config = agent(&data_dir, &server.authority(), &token);
         let server = join(&config).await.unwrap().credentials.backend.servers().remove(0);
         assert_eq!(get(&server.remote, NODE, "/who").await, (200, NODE.to_owned()));
         assert!(certificates(&data_dir).unwrap().contains(&("server-ca", pki.server_ca.pem().to_owned())));

@@ -159,7 +159,7 @@ impl JoinTokens {
     }
 
     /// The secret of the server token, and the retired ones with the newest first.
-    pub(crate) async fn secrets(&self) -> Result<(String, Vec<String>)> {
+    pub async fn secrets(&self) -> Result<(String, Vec<String>)> {
         let (rotation, current) = self.rotation().await?;
 
         // After a restore, the stored token may itself be older than that of this server.
@@ -169,7 +169,7 @@ impl JoinTokens {
     }
 
     /// Returns the secrets that this cluster has from a snapshot. The cluster that saved it may still use them.
-    pub(crate) async fn inherited_secrets(&self) -> Result<Vec<String>> {
+    pub async fn inherited_secrets(&self) -> Result<Vec<String>> {
         Ok(self.record.read().await?.inherited_by(&self.incarnation()))
     }
 
@@ -181,7 +181,7 @@ impl JoinTokens {
     }
 
     /// Changes when this server adopts a rotated token.
-    pub(crate) fn rotations(&self) -> tokio::sync::watch::Receiver<()> {
+    pub fn rotations(&self) -> tokio::sync::watch::Receiver<()> {
         self.rotations.subscribe()
     }
 

@@ -13,9 +13,9 @@ use super::{
 };
 use crate::cluster::SERVER;
 use crate::join::{NODE, predecessor};
+use crate::settings::AgentSettings;
 use skiff_base::fs;
 use skiff_client::remote::{Endpoint, RemoteBackend, read};
-use skiff_config::AgentConfig;
 use skiff_object::{Reason, Status};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::JoinToken;
@@ -41,7 +41,7 @@ pub fn access(data_dir: &Path, seed: &ServerUrl) -> Result<Option<Access>> {
 }
 
 /// Returns a server that accepts the token or the certificate of this agent.
-pub async fn try_agent(config: &AgentConfig) -> Result<Endpoint, JoinError> {
+pub async fn try_agent(config: &AgentSettings) -> Result<Endpoint, JoinError> {
     let files = AgentFiles(config.data_dir.join("agent"));
     let token = config.token.as_ref().map(|token| JoinToken::parse(&token.0));
     // An agent replaces damaged files by joining again.
@@ -54,7 +54,7 @@ pub async fn try_agent(config: &AgentConfig) -> Result<Endpoint, JoinError> {
     let has_expired = own.is_some() && files.answer()?.is_some_and(|answer| files.has_expired(&answer));
     let credentials = Credentials {
         authority: saved_authority(token.as_ref(), &files.at(AUTHORITY))?,
-        identity: own.or_else(|| predecessor::identity(Path::new("/"), &config.node.name)),
+        identity: own.or_else(|| predecessor::identity(Path::new("/"), &config.name)),
         token,
     };
 

@@ -7,7 +7,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::BoxFuture;
 
-use crate::join::tokens::JoinTokens;
 use skiff_backup::KeyError;
 use skiff_backup::repositories::{
     KEY_SECRET, KeyState, KeyStore, LATER_KEYS_SECRET, Repositories, RotationState, StoredKey, TOKEN_SECRET,
@@ -17,6 +16,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_client::{Client, DeleteOptions};
+use skiff_cluster::join::tokens::JoinTokens;
 use skiff_object::kind::{NAMESPACE, SECRET};
 use skiff_object::tree::json;
 use skiff_object::{ObjectRef, Tree, TreePath};
@@ -117,7 +117,7 @@ pub fn follow_token(scope: &Scope, repositories: Arc<Repositories>, tokens: Arc<
 }
 
 /// Lets the new token open the backups when the command returns. If this fails, [`follow_token`] does it later.
-pub(crate) async fn reseal_soon(repositories: &Repositories) {
+pub async fn reseal_soon(repositories: &Repositories) {
     let _ = tokio::time::timeout(RESEAL_TIMEOUT, repositories.reseal()).await;
 }
 
@@ -169,7 +169,7 @@ fn text(secret: &ObjectRef, path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{client, credentials};
+    use skiff_cluster::testing::{client, credentials};
 
     #[tokio::test]
     async fn the_offered_token_is_deleted_and_the_key_stays() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use skiff_backup::{Backup, BackupError};
+use crate::{Backup, BackupError};
 use skiff_base::error::ErrorChain;
 use skiff_object::{Reason, Status};
 

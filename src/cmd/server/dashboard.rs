@@ -9,11 +9,8 @@ use axum::routing::post;
 use skiff_apiserver::Api;
 use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::extension::{Reply, begin_audit};
-use skiff_dashboard as dashboard;
+use skiff_dashboard::{self as dashboard, SESSION};
 use skiff_object::Status;
-
-/// Exchanges the client certificate of a request for a token that a browser can use.
-pub const SESSION: &str = "/ui/session";
 
 pub fn routes(api: Arc<Api>) -> Router {
     dashboard::routes().merge(Router::new().route(SESSION, post(open_session)).with_state(api))
