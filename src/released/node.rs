@@ -247,7 +247,8 @@ pub mod kubelet {
                 ReportedContainer, Shown, is_concluded, is_rejection, rejected, resources_to_tree, status_of};
         }
         pub mod sysctls {
-            pub use skiff_kubelet::pods::sysctls::{SAFE_SYSCTLS, SysctlPattern, forbidden, is_allowed, normalize};
+            pub use skiff_object::sysctl::SAFE_SYSCTLS;
+            pub use skiff_kubelet::pods::sysctls::{SysctlPattern, forbidden, is_allowed, normalize};
         }
         pub mod user_namespace { pub use skiff_kubelet::pods::user_namespace::{FILE, Mapping, UserNamespaceError}; }
         pub mod worker { pub use skiff_kubelet::pods::worker::{Handle, PodUpdate, Signals, Worker}; }

@@ -36,6 +36,7 @@ pub mod selector;
 pub mod status;
 pub mod string_map;
 pub mod sums;
+pub mod sysctl;
 pub mod time;
 pub mod tree;
 pub mod view;

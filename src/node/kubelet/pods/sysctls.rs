@@ -3,23 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use skiff_object::sysctl::SAFE_SYSCTLS;
 use skiff_pod::spec::PodSpec;
-
-/// Those that every pod may set.
-pub const SAFE_SYSCTLS: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_wmem",
-];
 
 /// The sysctls that belong to a namespace, by the start of their names. All others would change the host.
 const NAMESPACED: [(&str, Namespace); 5] = [

@@ -3,6 +3,7 @@
 use super::policy::{Level, Standard};
 use super::subject::{Subject, Violation};
 use super::{baseline as b, restricted as r};
+use skiff_object::sysctl::SAFE_SYSCTLS;
 
 type Check = fn(&Subject<'_>) -> Option<Violation>;
 
@@ -40,10 +41,10 @@ const CHECKS: &[VersionedCheck] = &[
     baseline("seLinuxOptions", 31, |pod| b::se_linux_options(pod, b::SE_LINUX_TYPES)),
     baseline("seccompProfile_baseline", 0, b::seccomp_annotations),
     baseline("seccompProfile_baseline", 19, b::seccomp_profile),
-    baseline("sysctls", 0, |pod| b::sysctls(pod, &b::SYSCTLS[..5])),
-    baseline("sysctls", 27, |pod| b::sysctls(pod, &b::SYSCTLS[..6])),
-    baseline("sysctls", 29, |pod| b::sysctls(pod, &b::SYSCTLS[..10])),
-    baseline("sysctls", 32, |pod| b::sysctls(pod, b::SYSCTLS)),
+    baseline("sysctls", 0, |pod| b::sysctls(pod, &SAFE_SYSCTLS[..5])),
+    baseline("sysctls", 27, |pod| b::sysctls(pod, &SAFE_SYSCTLS[..6])),
+    baseline("sysctls", 29, |pod| b::sysctls(pod, &SAFE_SYSCTLS[..10])),
+    baseline("sysctls", 32, |pod| b::sysctls(pod, &SAFE_SYSCTLS)),
     baseline("windowsHostProcess", 0, b::windows_host_process),
     restricted("allowPrivilegeEscalation", 8, "", r::allow_privilege_escalation),
     restricted("allowPrivilegeEscalation", 25, "", |pod| unless_windows(pod, r::allow_privilege_escalation)),
