@@ -141,8 +141,18 @@ pub struct Memory {
 
 /// The message of waiting containers after the CNI plugin has failed. Unlike an Event, a tenant cannot write it.
 pub const NO_NETWORK: &str = "the CNI plugin has failed to set up the pod's network";
+/// The reason of a [`Failure`] of the CNI plugin. Users see `ContainerCreating` instead, as upstream.
+pub(crate) const CNI_FAILED: &str = "CniFailed";
 
 impl Failure {
+    /// What the containers of a pod without a sandbox show. Other causes are only in events, as upstream.
+    fn shown_without_sandbox(&self) -> Option<Waiting> {
+        if self.waiting.reason == CNI_FAILED {
+            return Some(Waiting::new("ContainerCreating", NO_NETWORK));
+        }
+        self.is_for_want_of_resources().then(|| self.waiting.clone())
+    }
+
     /// Whether the start waits for a device or for memory, and has not been tried.
     pub fn is_for_want_of_resources(&self) -> bool {
         [crate::devices::assign::REASON, super::pace::REASON].contains(&self.waiting.reason.as_str())
@@ -295,10 +305,9 @@ impl<'a> Planner<'a> {
             return self.finish();
         }
         if let Some(failure) = &self.memory.sandbox_failure {
-            // Other causes are only in events, as upstream.
-            if failure.is_for_want_of_resources() || failure.waiting.message == NO_NETWORK {
+            if let Some(waiting) = failure.shown_without_sandbox() {
                 let containers = self.pod.spec.init_containers.iter().chain(&self.pod.spec.containers);
-                self.out.waiting.extend(containers.map(|one| (one.name.clone(), failure.waiting.clone())));
+                self.out.waiting.extend(containers.map(|one| (one.name.clone(), waiting.clone())));
             }
             if super::backoff::is_awaited(failure.retry_at, self.now) {
                 return self.ask_again(failure.retry_at);

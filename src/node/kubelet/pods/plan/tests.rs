@@ -357,3 +357,14 @@ fn a_container_that_is_stopped_for_a_new_sandbox_has_not_succeeded() {
     assert_eq!(after_exit("OnFailure", "ready"), "over");
     assert_eq!(after_exit("Never", "stopped"), "over");
 }
+
+#[test]
+fn only_the_reason_of_a_failed_sandbox_decides_what_its_containers_show() {
+    let shown = |reason: &str, message: &str| {
+        let failure = Failure { waiting: Waiting::new(reason, message), retry_at: Timestamp::from_secs(0) };
+        failure.shown_without_sandbox().map(|waiting| (waiting.reason, waiting.message))
+    };
+
+    assert_eq!(shown(CNI_FAILED, "no address is free"), Some(("ContainerCreating".into(), NO_NETWORK.into())));
+    assert_eq!(shown("ContainerCreating", NO_NETWORK), None);
+}

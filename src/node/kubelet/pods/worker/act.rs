@@ -17,7 +17,7 @@ use crate::metrics::{
     STARTED_USER_NAMESPACES,
 };
 use crate::pods::manager::Pods;
-use crate::pods::plan::{Failure, KillReason, NO_NETWORK, Step, Waiting};
+use crate::pods::plan::{CNI_FAILED, Failure, KillReason, Step, Waiting};
 use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::start::{self, SandboxError};
@@ -207,7 +207,7 @@ impl Executor {
         self.ctx.record_event(pod, None, true, reason, message.clone());
         let waiting = match error {
             SandboxError::Device(error) => Waiting::new(assign::REASON, error.to_string()),
-            _ if is_failure_of_cni(&message) => Waiting::new("ContainerCreating", NO_NETWORK),
+            _ if is_failure_of_cni(&message) => Waiting::new(CNI_FAILED, message),
             _ => Waiting::new("ContainerCreating", message),
         };
         Outcome::NotStarted(Failure { waiting, retry_at: self.ctx.now() + SANDBOX_RETRY })
