@@ -67,7 +67,6 @@ impl MirrorError {
         match status.code() {
             // With details, it is the Node that the API server does not find.
             404 if status.details.as_ref().is_none_or(|details| details.name.is_empty()) => Self::Outdated { node },
-            wire::UNKNOWN_ACTION if status.message.contains("unknown variant") => Self::Outdated { node },
             wire::VERIFYING => Self::Verifying { node },
             wire::OUT_OF_STEP => Self::OutOfStep { node },
             wire::REFUSED => Self::Refused { node, message: status.message },
@@ -178,13 +177,13 @@ impl Mirror {
     }
 
     async fn ask_source(&self, kubelets: &dyn Kubelets, action: Action) -> Result<Bytes, MirrorError> {
-        ask(kubelets, &self.source_node, wire::PATH, body(&self.id, &self.source_path, action, &[])).await
+        ask(kubelets, &self.source_node, Question::about(&self.id, &self.source_path, action, &[])).await
     }
 
     async fn ask_target(&self, kubelets: &dyn Kubelets, action: Action, data: &[u8]) -> Result<Bytes, MirrorError> {
-        let request = body(&self.id, &self.target_path, action, data);
+        let request = Question::about(&self.id, &self.target_path, action, data);
         loop {
-            match ask(kubelets, &self.target_node, wire::PATH, request.clone()).await {
+            match ask(kubelets, &self.target_node, request.clone()).await {
                 // The target waits before it says so.
                 Err(MirrorError::Verifying { .. }) => (),
                 answer => return answer,
@@ -196,12 +195,12 @@ impl Mirror {
 /// Durably keeps pods from the directory, once none has it. The PersistentVolume must be held first: the node lifts the
 /// fence for a pod whose volume, as the API server has it, names this directory and is not held.
 pub async fn fence(kubelets: &dyn Kubelets, node: &str, path: &str, id: &str) -> Result<Fence, MirrorError> {
-    let answer = ask(kubelets, node, wire::PATH, body(id, path, Action::Fence, &[])).await?;
+    let answer = ask(kubelets, node, Question::about(id, path, Action::Fence, &[])).await?;
     Ok(parse(node, &answer)?.0)
 }
 
 pub async fn unfence(kubelets: &dyn Kubelets, node: &str, path: &str, id: &str) -> Result<(), MirrorError> {
-    ask(kubelets, node, wire::PATH, body(id, path, Action::Unfence, &[])).await.map(drop)
+    ask(kubelets, node, Question::about(id, path, Action::Unfence, &[])).await.map(drop)
 }
 
 /// Lets the node erase the directory that `volume` had, in a day or when its disk runs short.
@@ -213,18 +212,18 @@ pub async fn retire(
     replacement: wire::Replacement,
 ) -> Result<(), MirrorError> {
     let action = Action::Retire { volume: volume.into(), replacement };
-    ask(kubelets, node, wire::PATH, body("", path, action, &[])).await.map(drop)
+    ask(kubelets, node, Question::about("", path, action, &[])).await.map(drop)
 }
 
 /// What tells the directory from a later one at its path; `None` if it is missing.
 pub async fn identify(kubelets: &dyn Kubelets, node: &str, path: &str) -> Result<Option<String>, MirrorError> {
-    let answer = ask(kubelets, node, wire::PATH, body("", path, Action::Identify, &[])).await?;
+    let answer = ask(kubelets, node, Question::about("", path, Action::Identify, &[])).await?;
     Ok(parse(node, &answer)?.0)
 }
 
 /// Withdraws the node's permission to erase an old directory.
 pub async fn keep_old(kubelets: &dyn Kubelets, node: &str, path: &str) -> Result<(), MirrorError> {
-    ask(kubelets, node, wire::PATH, body("", path, Action::KeepOld, &[])).await.map(drop)
+    ask(kubelets, node, Question::about("", path, Action::KeepOld, &[])).await.map(drop)
 }
 
 /// Lists the old directories on the file system of `path`. A node that answers this request also verifies its copies.
@@ -233,7 +232,7 @@ pub async fn old_directories(
     node: &str,
     path: &str,
 ) -> Result<Vec<OldDirectory>, MirrorError> {
-    let answer = ask(kubelets, node, wire::PATH, body("", path, Action::ListOld, &[])).await?;
+    let answer = ask(kubelets, node, Question::about("", path, Action::ListOld, &[])).await?;
     Ok(parse(node, &answer)?.0)
 }
 
@@ -246,18 +245,37 @@ pub async fn inspect(
     let mut states = Vec::new();
     for paths in paths.chunks(wire::INSPECTED_MAX) {
         let request = wire::encode(&Inspect { paths: paths.to_vec(), measure: false }, &[]);
-        let answer = ask(kubelets, node, wire::INSPECT_PATH, request.into()).await?;
+        let question = Question { route: wire::INSPECT_PATH, body: request.into(), is_recent: false };
+        let answer = ask(kubelets, node, question).await?;
         states.extend(parse::<Vec<DirectoryState>>(node, &answer)?.0);
     }
     Ok(states)
 }
 
-fn body(id: &str, path: &str, action: Action, data: &[u8]) -> Bytes {
-    wire::encode(&Request { id: id.into(), path: path.into(), action }, data).into()
+/// A request to a kubelet.
+#[derive(Clone)]
+struct Question {
+    route: &'static str,
+    body: Bytes,
+    /// A kubelet before version 0.4.0 does not know its action. Any other bad request was damaged on its way.
+    is_recent: bool,
 }
 
-async fn ask(kubelets: &dyn Kubelets, node: &str, path: &str, body: Bytes) -> Result<Bytes, MirrorError> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, kubelets.ask(node, path, body)).await {
+impl Question {
+    fn about(id: &str, path: &str, action: Action, data: &[u8]) -> Self {
+        use Action::*;
+        let is_recent =
+            !matches!(action, Locate | Read { .. } | Write { .. } | Commit { .. } | Abandon | Fence | Unfence);
+        let body = wire::encode(&Request { id: id.into(), path: path.into(), action }, data).into();
+        Self { route: wire::PATH, body, is_recent }
+    }
+}
+
+async fn ask(kubelets: &dyn Kubelets, node: &str, question: Question) -> Result<Bytes, MirrorError> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, kubelets.ask(node, question.route, question.body)).await {
+        Ok(Err(status)) if question.is_recent && status.code() == wire::UNKNOWN_ACTION => {
+            Err(MirrorError::Outdated { node: node.into() })
+        }
         Ok(answer) => answer.map_err(|status| MirrorError::of(node, status)),
         Err(_) => Err(MirrorError::Unavailable { node: node.into(), message: "the kubelet does not answer".into() }),
     }
