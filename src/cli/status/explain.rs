@@ -37,7 +37,11 @@ pub async fn run(subject: &Subject, flags: &StatusFlags) -> Result<ExitCode> {
     admin::login(kubeconfig).await?;
     let answer = match in_time(admin::exchange(kubeconfig, Method::GET, &path, Bytes::new())).await? {
         Ok(answer) => answer,
-        Err(status) if status.is(Reason::NotFound) && status.details.as_ref().is_none_or(|it| it.name.is_empty()) => {
+        // For a route that it lacks, a server answers in plain text, which has no reason.
+        Err(status)
+            if status.code() == Reason::NotFound.code()
+                && status.details.as_ref().is_none_or(|it| it.name.is_empty()) =>
+        {
             bail!("the server gives no diagnosis: upgrade it, or choose a kubeconfig of a skiff cluster")
         }
         Err(status) => bail!("{}", status.message),

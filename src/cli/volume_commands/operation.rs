@@ -156,7 +156,10 @@ pub async fn start(api: &Api, requests: Vec<Request>) -> Result<Vec<Operation>> 
         let Request { claim, .. } = &request;
         let noun = request.noun();
         let existing = match api.list(request.kind(), &claim.namespace).await {
-            Err(status) if status.is(Reason::NotFound) => bail!("the cluster has no {noun}s: upgrade its servers"),
+            // For a group that it lacks, a server answers in plain text, which has no reason.
+            Err(status) if status.code() == Reason::NotFound.code() => {
+                bail!("the cluster has no {noun}s: upgrade its servers")
+            }
             existing => existing.with_context(|| format!("cannot list the {noun}s"))?,
         };
 
