@@ -115,7 +115,7 @@ impl Setup {
         let (served_ports, ingress_ports) = watch::channel(None);
         let failed_ports = if self.components.has(&TRAEFIK) {
             let ingress = self.ingress(client.clone(), recorder.clone());
-            Some(ingress.start_with_ports(scope, &self.children, Some(problems.clone()), served_ports))
+            Some(ingress.start(scope, &self.children, Some(problems.clone()), served_ports))
         } else {
             self.children.end(&skiff_ingress::process::KIND);
             None

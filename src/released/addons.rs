@@ -31,7 +31,8 @@ pub mod ingress {
         }
     }
     pub mod node {
-        pub use skiff_ingress::node::{CANNOT_LISTEN, PORT_UNAVAILABLE, Setup, UNUSABLE_PORT, cannot_listen_on};
+        pub use skiff_ingress::node::{CANNOT_LISTEN, PORT_UNAVAILABLE, UNUSABLE_PORT, cannot_listen_on};
+        pub use crate::released::ingress::Setup;
     }
     pub mod process { pub use skiff_ingress::process::{KIND, main}; }
     pub mod verdict { pub use skiff_ingress::verdict::{Verdict, kinds, of_all}; }

@@ -4,8 +4,11 @@
 //! When an item moves, change its source here. `tests/library/check.sh` compares the lists with the releases.
 
 // Adapters that keep released signatures.
+mod draft;
 mod gate;
+mod ingress;
 mod kubelet;
+mod tunnel;
 
 // The lists. rustfmt would give each of their small modules three lines.
 #[rustfmt::skip]

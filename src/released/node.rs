@@ -311,7 +311,8 @@ pub mod kubelet {
             set_up, unpin_devices, used};
         pub mod atomic { pub use skiff_volumes::atomic::{File, write}; }
         pub mod backup {
-            pub use skiff_volumes::backup::{Abilities, Draft, Extent, Omissions, Room, Source, Staging, Survey};
+            pub use skiff_volumes::backup::{Abilities, Extent, Omissions, Room, Source, Survey};
+            pub use crate::released::draft::{Draft, Staging};
         }
         pub mod claims { pub use skiff_volumes::claims::{claim_name, find}; }
         pub mod context { pub use skiff_volumes::context::Context; }
@@ -430,6 +431,7 @@ pub mod network {
 
 pub mod tunnel {
     pub use skiff_tunnel::{Agent, CONNECT, Connection, DialRequest, HAS_NODE, KUBELET, NODE_NAME, Resolve, SESSION,
-        STREAM, STREAM_ERROR, STREAM_ID, ServerPool, Session, Sessions, TARGET, body_of, bytes_of, connection, forward,
+        STREAM, STREAM_ERROR, STREAM_ID, ServerPool, Session, Sessions, TARGET, body_of, bytes_of, connection,
         outgoing, start_relay, writer};
+    pub use crate::released::tunnel::forward;
 }

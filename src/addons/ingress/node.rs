@@ -72,17 +72,9 @@ pub struct Setup {
 
 impl Setup {
     /// Opens the ports that a served Ingress or Gateway needs. The process starts with the first connection.
-    pub fn start(self, scope: &Scope, children: &Arc<Children>) {
-        self.start_reporting(scope, children, None);
-    }
-
-    /// Like `start`. A port that another program has is a problem of the node.
-    pub fn start_reporting(self, scope: &Scope, children: &Arc<Children>, problems: Option<Problems>) {
-        self.start_with_ports(scope, children, problems, Ports::new(None));
-    }
-
-    /// Like `start_reporting`, and keeps `ports` up to date. Returns the ports that cannot be opened.
-    pub fn start_with_ports(
+    ///
+    /// Keeps `ports` up to date, and returns the ports that cannot be opened. Those are `problems` of the node too.
+    pub fn start(
         self,
         scope: &Scope,
         children: &Arc<Children>,

@@ -27,7 +27,7 @@ pub use agent::{Agent, Resolve};
 pub use pool::ServerPool;
 pub use relay::{start_relay, start_shortcut};
 pub use sessions::{Session, Sessions};
-pub use stream::{Connection, body_of, bytes_of, connection, forward, outgoing, writer};
+pub use stream::{Connection, body_of, bytes_of, connection, outgoing, writer};
 
 /// The endpoint at which an agent opens a session.
 pub const SESSION: &str = "/v1-skiff/tunnel";

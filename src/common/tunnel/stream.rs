@@ -1,13 +1,12 @@
 //! Bodies of HTTP messages as the two directions of a connection.
 
 use std::io;
-use std::pin::pin;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use futures_util::stream::{Stream, TryStreamExt};
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, Join};
+use tokio::io::{AsyncRead, DuplexStream, Join};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 use skiff_client::remote::StreamBody;
@@ -53,33 +52,19 @@ pub fn connection(
     tokio::io::join(reader, writer)
 }
 
-/// Copies the stream to `to`, then shuts `to` down. Only programs that use the library call it.
-pub async fn forward(
-    incoming: impl Stream<Item = io::Result<Bytes>>,
-    mut to: impl AsyncWrite + Unpin,
-) -> io::Result<()> {
-    let mut incoming = pin!(incoming);
-    while let Some(mut bytes) = incoming.try_next().await? {
-        while bytes.has_remaining() {
-            to.write_buf(&mut bytes).await?;
-        }
-        to.flush().await?;
-    }
-    to.shutdown().await
-}
-
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
     #[tokio::test]
     async fn each_direction_closes_independently() {
-        let (sent, incoming) = tokio::io::duplex(64);
+        let (mut sent, incoming) = tokio::io::duplex(64);
         let (near, written) = writer();
         let mut connection = connection(outgoing(incoming), near);
-        forward(outgoing(&b"question"[..]), sent).await.unwrap();
+        sent.write_all(b"question").await.unwrap();
+        sent.shutdown().await.unwrap();
         let mut read = String::new();
         connection.read_to_string(&mut read).await.unwrap();
         assert_eq!(read, "question");

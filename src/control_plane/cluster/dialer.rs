@@ -264,6 +264,8 @@ async fn with_connect_timeout(connecting: impl Future<Output = io::Result<BoxWir
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 

@@ -52,12 +52,6 @@ impl Draft {
         Self::new(format!("{}.backup", path.trim_end_matches('/')).into(), state, copies)
     }
 
-    /// Like [`Self::for_backup`]; `None` if the file system has no reflinks.
-    pub fn for_reflinks(path: &str, state: &Path, copies: &Arc<Copies>) -> io::Result<Option<Self>> {
-        let draft = Self::for_backup(path, state, copies)?;
-        if draft.has_reflinks()? { Ok(Some(draft)) } else { draft.erase().map(|()| None) }
-    }
-
     /// Whether its file system has reflinks.
     pub fn has_reflinks(&self) -> io::Result<bool> {
         self.dir.create_file("original")?.set_len(1)?;

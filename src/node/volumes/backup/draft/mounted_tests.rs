@@ -12,14 +12,6 @@ fn volume_in(root: &Path) -> String {
 }
 
 #[test]
-fn looking_for_reflinks_in_vain_leaves_no_draft() {
-    with_own_mounts(|root| {
-        assert!(Draft::for_reflinks(&volume_in(root), root, &Arc::default()).unwrap().is_none());
-        assert_eq!(fs::read_dir(root.join("base")).unwrap().count(), 1);
-    });
-}
-
-#[test]
 fn a_draft_of_reflinks_gets_names_but_never_a_copy_of_data() {
     with_own_mounts(|root| {
         let path = volume_in(root);
