@@ -1,8 +1,10 @@
 //! The rules of the house, checked from the sources: where libraries may be used, what stays pure, that every
-//! file says what it is for and is part of the program. Cargo enforces the layers.
+//! file says what it is for and is part of the program, and that the groups of crates are layers.
 
 #[path = "tidy/erasure.rs"]
 mod erasure;
+#[path = "tidy/layers.rs"]
+mod layers;
 
 use std::collections::BTreeSet;
 use std::fs;
