@@ -5,7 +5,8 @@
 # Variables:
 #   SKIFF_BUILD_UNTRAINED   "false": build as for a release, with link-time and profile-guided optimization. That takes
 #                           several times as long, and requires curl with HTTP/2 and the compiler's llvm-profdata
-#   SKIFF_BUILD_PROFILE     absolute path of the profile for such a build; it is recorded first if it does not exist
+#   SKIFF_BUILD_PROFILE     absolute path of the profile for such a build; it is recorded first if it does not exist.
+#                           With only this variable and no llvm-profdata, the build has link-time optimization alone
 #   SKIFF_BUILD_TARGET      Rust target to build for (default: this machine)
 #   SKIFF_BUILD_RUSTFLAGS   additional compiler flags
 set -eu
@@ -100,6 +101,8 @@ if is_for_release; then cargo_profile=dist; fi
 recorded=${SKIFF_BUILD_PROFILE:-$trained/new.profdata}
 if is_for_release && [ "$target" != "$host" ] && [ ! -f "${SKIFF_BUILD_PROFILE:-}" ]; then
     say "a binary for $target cannot be trained on this machine: building without a profile"
+elif is_for_release && [ -z "${SKIFF_BUILD_UNTRAINED:-}" ] && [ ! -f "$recorded" ] && ! profile_merger >/dev/null; then
+    say "llvm-profdata is missing: building without a profile; 'rustup component add llvm-tools' makes the binary faster"
 elif is_for_release; then
     # With a profile, this level optimizes hot code for speed and cold code for size.
     link_level=2

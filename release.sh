@@ -3,7 +3,7 @@
 #
 #   ./release.sh [OPTION...]
 #
-#   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: all three)
+#   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: each for which this machine has a compiler)
 #   --binary ARCH=FILE    package a binary that was built from this commit instead of building it
 #   --shim ARCH=FILE      likewise for skiff's shim; with --binary and without this, the release has only containerd's
 #   --profile ARCH=FILE   optimize with the profile of a release, to reproduce its binary; with --binary, only publish it
@@ -29,6 +29,24 @@ declare -A rust_target=([x86_64]=x86_64-unknown-linux-gnu [aarch64]=aarch64-unkn
 declare -A gnu_target=([x86_64]=x86_64-linux-gnu [aarch64]=aarch64-linux-gnu [armv7]=arm-linux-gnueabihf)
 declare -A binaries=() shims=() profiles=() runtimes=() images=()
 channels=() url='' key='' out=$here/target/dist version=''
+
+cross_tools() { echo "${gnu_target[$1]}-gcc and 'rustup target add ${rust_target[$1]}'"; }
+can_build() {
+  [ "$1" = "$(uname -m)" ] ||
+    { command -v "${gnu_target[$1]}-gcc" >/dev/null && [ -d "$(rustc --print target-libdir --target "${rust_target[$1]}")" ]; }
+}
+
+choose_architectures() {
+  local arch published
+  for arch in x86_64 aarch64 armv7; do
+    if can_build $arch; then binaries[$arch]=''; continue; fi
+    # Its machines follow the channels, and would find no file.
+    published=("$out"/*/skiff-$arch.g[z])
+    [ ${#published[@]} = 0 ] || fail "$out has releases for $arch, which requires $(cross_tools $arch); to leave it out, name the others with --arch"
+    say "leaving out $arch, which requires $(cross_tools $arch)"
+  done
+  [ ${#binaries[@]} -gt 0 ] || fail "this machine can build for none of the architectures"
+}
 
 read_options() {
   local arch
@@ -58,7 +76,7 @@ read_options() {
     esac
     shift 2
   done
-  [ ${#binaries[@]} -gt 0 ] || binaries=([x86_64]='' [aarch64]='' [armv7]='')
+  [ ${#binaries[@]} -gt 0 ] || choose_architectures
   [[ -z $url || $url =~ ^https?://[][A-Za-z0-9._~:/%+-]+$ ]] || fail "--url: expected https://HOST/PATH, not '$url'"
   command -v libdeflate-gzip >/dev/null || fail "libdeflate-gzip is missing; install libdeflate-tools"
   [ -z "$key" ] || openssl dgst -sha256 -sign "$key" /dev/null >/dev/null 2>&1 || fail "--key: $key is not an ECDSA or RSA private key"
@@ -70,12 +88,11 @@ build() (
   target=${rust_target[$1]}
   if [ "$1" != "$(uname -m)" ]; then
     compiler=${gnu_target[$1]}-gcc variable=${target//-/_}
-    command -v "$compiler" >/dev/null || fail "building for $1 requires $compiler and 'rustup target add $target'"
+    can_build "$1" || fail "building for $1 requires $(cross_tools "$1")"
     export "CARGO_TARGET_${variable^^}_LINKER=$compiler" "CC_$variable=$compiler"
   fi
   # install.sh would build as that user, who cannot write to this script's directories.
   unset SUDO_USER
-  export SKIFF_BUILD_UNTRAINED=${SKIFF_BUILD_UNTRAINED:-false}
   export SKIFF_BUILD_RUSTFLAGS="--remap-path-prefix=$here=/skiff --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
   SKIFF_GIT_COMMIT=$(git -C "$here" rev-parse HEAD) SKIFF_BUILD_DATE=$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ) \
     SKIFF_BUILD_PROFILE=$work/release/skiff-$1.profdata SKIFF_BUILD_TARGET=$target "${@:2}"

@@ -25,7 +25,8 @@ jobs:
           cargo fetch --locked
           cargo fetch --locked --manifest-path src/node/shim/Cargo.toml
       - name: Build
-        run: ./release.sh --out target/unsigned
+        # A missing tool fails the release, instead of leaving out an architecture or the profile.
+        run: SKIFF_BUILD_UNTRAINED=false ./release.sh --arch x86_64 --arch aarch64 --arch armv7 --out target/unsigned
       # A step of its own, so that build scripts do not run with the key in their environment.
       - name: Bundle and sign
         env:

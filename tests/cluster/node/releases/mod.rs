@@ -154,6 +154,13 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
 }
 
 #[test]
+fn a_release_does_not_drop_a_published_architecture_for_want_of_its_compiler() {
+    let m = Machine::start();
+    m.run(r"mkdir -p site/v1 stubs; touch site/v1/skiff-armv7.gz; printf '#!/bin/sh\necho /none\n' >stubs/rustc; chmod +x stubs/*");
+    m.fails("PATH=$ROOT/stubs:$PATH $SOURCES/release.sh --out site", "site has releases for armv7");
+}
+
+#[test]
 fn the_container_image_is_reproducible_and_has_the_libraries_of_its_programs() {
     let m = Machine::start();
     m.run(
