@@ -19,7 +19,15 @@ const SCRIPTS: &[&str] = &["install.sh", "release.sh"];
 const TOP: &str = "top";
 
 const EVERYWHERE: &[&str] = &["src/"];
-const BACKUPS: &[&str] = &["src/backup/", "src/control_plane/cluster/", "src/cli/commands/", "src/cmd/"];
+const BACKUPS: &[&str] = &[
+    "src/backup/",
+    "src/common/restic/",
+    "src/control_plane/cluster/",
+    "src/cli/commands/",
+    "src/cli/recovery/",
+    "src/cli/volume_commands/",
+    "src/cmd/",
+];
 
 /// What erasing code says, and where the words have that meaning. `fs::remove_dir` is absent: it takes only an empty one.
 const CALLS: &[(&[&str], &[&str])] = &[
@@ -39,7 +47,7 @@ const CALLS: &[(&[&str], &[&str])] = &[
     (&[".remove(", ".set_len("], &["src/common/base/beneath.rs", "src/node/volumes/", "src/node/kubelet/logs/"]),
     (&[".set_len(", "file.truncate("], &["src/control_plane/store/", "src/node/runtime/", "src/cli/host/"]),
     (&[".forget(", ".prune(", "\"forget\"", "\"prune\"", "Method::DELETE", "delete_object(", "delete_where("], BACKUPS),
-    (&["Action::Delete"], &["src/control_plane/controllers/", "src/backup/", "src/cmd/"]),
+    (&["Action::Delete"], &["src/control_plane/controllers/", "src/backup/", "src/cli/volume_commands/", "src/cmd/"]),
     (&["\"delete\".into()"], &["src/control_plane/controllers/helm/"]),
 ];
 
