@@ -127,7 +127,9 @@ pub async fn ask_kubelet(api: &Api, node: &str, method: Method, path: &str, body
     let request = request.map_err(|error| Status::bad_request(error.to_string()))?;
     let response = sender.send_request(request).await.map_err(|error| failed(error.to_string()))?;
     let code = response.status();
-    let body = read_body_up_to(Body::new(response.into_body()), KUBELET_BYTES_MAX).await?;
+    // An answer that breaks off is an outage. Callers take a bad request for one that the kubelet does not know.
+    let body = read_body_up_to(Body::new(response.into_body()), KUBELET_BYTES_MAX).await;
+    let body = body.map_err(|status| if status.is(Reason::BadRequest) { failed(status.message) } else { status })?;
     if code.is_success() { Ok(body) } else { Err(Status::from_wire(code.as_u16(), &body)) }
 }
 

@@ -31,8 +31,10 @@ impl Backend {
                 head if head.contains("refuse") => "400 Bad Request",
                 _ => "200 OK",
             };
+            let length = if head.contains("break-off") { 9 } else { 2 };
             asked.lock().push((address, head));
-            let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 2\r\nAccess-Control-Allow-Origin: *\r\n\r\nok");
+            let answer =
+                format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nAccess-Control-Allow-Origin: *\r\n\r\nok");
             theirs.write_all(answer.as_bytes()).await.unwrap();
         });
         Ok(Box::new(ours))
@@ -230,4 +232,14 @@ async fn the_log_of_a_pod_without_a_node_has_no_content() {
     let pod = json!({"metadata": {"name": "q"}, "spec": {"containers": [{"name": "c", "image": "x"}]}});
     make(&world, "POST /api/v1/namespaces/default/pods", pod).await;
     assert_eq!(world.send("GET /api/v1/namespaces/default/pods/q/log", Tree::Null).await.0, 204);
+}
+
+#[tokio::test]
+async fn an_answer_that_breaks_off_is_an_outage_and_no_bad_request() {
+    let (world, _) = world().await;
+    let code = async |path| {
+        super::ask_kubelet(&world.api, "n", http::Method::GET, path, Default::default()).await.unwrap_err().code()
+    };
+
+    assert_eq!((code("/break-off").await, code("/refuse").await), (503, 400));
 }
