@@ -26,7 +26,7 @@ use skiff_cluster::join::{self, PROXY_USER};
 use skiff_cluster::settings::AgentSettings;
 use skiff_config::components::{COREDNS, Components};
 use skiff_config::images::ClusterImages;
-use skiff_config::{AgentConfig, addresses, node_name};
+use skiff_config::{AgentConfig, addresses};
 use skiff_host::notify;
 use skiff_host::ranges::{Cluster, Reservation};
 use skiff_kubelet::shutdown::Shutdown;
@@ -104,9 +104,6 @@ async fn start(
     addresses::remember(root, &config.node, &config.data_dir.join("agent"));
     let settings = Arc::new(AgentSettings::from(&**config));
     let joined = join::agent::join(&settings).await?;
-    if !joined.is_offline {
-        node_name::remember_for_agent(&config.data_dir.join("agent"), &config.node.name);
-    }
     let components = Components::without(joined.disabled.iter().map(String::as_str));
     ranges.take(&config.data_dir, &joined.network, Cluster::Existing).await?;
     let pool = joined.credentials.backend.clone();

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::components::Components;
 use crate::images::ClusterImages;
-use crate::{AgentConfig, NodeConfig, ServerConfig, ranges};
+use crate::{AgentConfig, NodeConfig, ServerConfig, node_name, ranges};
 use skiff_cluster::dialer::OwnNode;
 use skiff_cluster::join::InheritedImages;
 use skiff_cluster::kubeconfig::Kubeconfig;
@@ -41,6 +41,7 @@ impl From<&AgentConfig> for AgentSettings {
             token: config.token.clone(),
             heartbeat_interval: config.node.kubelet.heartbeat_interval,
             check_network: ranges::refuse_to_join,
+            remember_name: node_name::remember_for_agent,
         }
     }
 }

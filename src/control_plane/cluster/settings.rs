@@ -1,7 +1,7 @@
 //! What this crate needs to know of a machine's configuration.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -38,6 +38,8 @@ pub struct AgentSettings {
     pub token: Option<SecretText>,
     pub heartbeat_interval: Duration,
     pub check_network: NetworkCheck,
+    /// Gets the agent's directory and the name that the cluster has granted, before anything else is saved.
+    pub remember_name: fn(&Path, &str),
 }
 
 /// Encryption at rest.

@@ -54,6 +54,7 @@ pub fn agent(data_dir: &Path, authority: &str, token: &str) -> AgentSettings {
         token: Some(token.parse().unwrap()),
         heartbeat_interval: Duration::from_secs(10),
         check_network: |_| Ok(()),
+        remember_name: |_, _| (),
     }
 }
 

@@ -127,6 +127,7 @@ pub async fn join(config: &AgentSettings) -> Result<JoinedNode> {
                 if !files.at(JOINED).exists() {
                     (config.check_network)(&answer.network.clone().into())?;
                 }
+                (config.remember_name)(&files.0, &config.name);
                 match files.save(&answer) {
                     // The kubelet has to run to free space. The next start asks again.
                     Err(error) if fs::is_disk_full(&*error) => tracing::warn!("disk full: {error:#}"),
