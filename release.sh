@@ -30,16 +30,18 @@ declare -A gnu_target=([x86_64]=x86_64-linux-gnu [aarch64]=aarch64-linux-gnu [ar
 declare -A binaries=() shims=() profiles=() runtimes=() images=()
 channels=() url='' key='' out=$here/target/dist version=''
 
-cross_tools() { echo "${gnu_target[$1]}-gcc and 'rustup target add ${rust_target[$1]}'"; }
+cross_tools() { echo "${gnu_target[$1]}-gcc, qemu-user and 'rustup target add ${rust_target[$1]}'"; }
 can_build() {
-  [ "$1" = "$(uname -m)" ] ||
-    { command -v "${gnu_target[$1]}-gcc" >/dev/null && [ -d "$(rustc --print target-libdir --target "${rust_target[$1]}")" ]; }
+  [ "$1" != "$(uname -m)" ] || return 0
+  command -v "${gnu_target[$1]}-gcc" >/dev/null && command -v "qemu-${gnu_target[$1]%%-*}" >/dev/null &&
+    [ -d "$(rustc --print target-libdir --target "${rust_target[$1]}")" ]
 }
 
 choose_architectures() {
   local arch published
   for arch in x86_64 aarch64 armv7; do
     if can_build $arch; then binaries[$arch]=''; continue; fi
+    [ -z "${runtimes[$arch]:-}${profiles[$arch]:-}${images[$arch]:-}${shims[$arch]:-}" ] || fail "building for $arch requires $(cross_tools $arch)"
     # Its machines follow the channels, and would find no file.
     published=("$out"/*/skiff-$arch.g[z])
     [ ${#published[@]} = 0 ] || fail "$out has releases for $arch, which requires $(cross_tools $arch); to leave it out, name the others with --arch"
