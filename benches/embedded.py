@@ -14,6 +14,7 @@ import statistics
 import subprocess
 import time
 
+from local_server import Server
 from node import NAME, imitate_a_usual_host, lab, memory_mib
 
 NAMESPACE = f"lab-{NAME}-1"
@@ -33,8 +34,9 @@ def start_once(binary: str, data: pathlib.Path, path: str) -> dict[str, float]:
     os.environ["SKIFF_BIN"] = binary
     ready = data.with_suffix(".ready")
     ready.unlink(missing_ok=True)
-    command = ["ip", "netns", "exec", NAMESPACE, "env", f"PATH={path}", binary, "server", f"--data-dir={data}", f"--ready-file={ready}"]
-    command += [f"--write-kubeconfig={data}/kubeconfig", "--config=/dev/null", *RANGES[data.name]]
+    flags = [f"--ready-file={ready}", *RANGES[data.name]]
+    settings = Server(binary, data, flags, port=6443, kubeconfig=data / "kubeconfig", is_loopback_only=False, has_node=True)
+    command = ["ip", "netns", "exec", NAMESPACE, "env", f"PATH={path}", *settings.command()]
 
     began = time.monotonic()
     server = subprocess.Popen(command, stderr=subprocess.DEVNULL)

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 START_SECS_MAX = 120
+STOP_SECS_MAX = 60
 # Benchmarks measure the time of a start.
 POLL_SECS = 0.01
 # Below the ephemeral ports, which other tests would take while a server restarts.
@@ -44,7 +45,12 @@ class Process:
 
     def kill(self, stop: signal.Signals = signal.SIGKILL) -> None:
         self.popen.send_signal(stop)
-        self.popen.wait()
+        try:
+            self.popen.wait(STOP_SECS_MAX)
+        except subprocess.TimeoutExpired:
+            self.popen.kill()
+            self.popen.wait()
+            raise TimeoutError(f"{self.log} does not end within {STOP_SECS_MAX} s:\n{self.tail()}") from None
 
 
 def free_port() -> int:

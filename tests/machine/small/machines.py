@@ -11,6 +11,8 @@ import subprocess
 import time
 from pathlib import Path
 
+from local_server import Server
+
 HERE = Path(__file__).resolve().parent
 SOURCES = HERE.parents[2]
 IMAGE = "skiff.test/busybox:1"
@@ -164,9 +166,10 @@ class Agent(Board):
         self.server_dir.mkdir()
         call("ip", "address", "add", "10.0.2.2/32", "dev", "lo")
 
-        flags = ["--disable-agent", "--data-dir", str(self.server_dir), "--token", self.token, "--node-ip", "10.0.2.2"]
+        settings = Server(self.server, self.server_dir, ["--token", self.token, "--node-ip", "10.0.2.2"], port=6443, is_loopback_only=False)
+        # With --keep, the server outlives this process.
         with open(self.dir / "server.log", "w") as log:
-            server = subprocess.Popen([self.server, "server", *flags], stdout=log, stderr=log, start_new_session=True)
+            server = subprocess.Popen(settings.command(), stdout=log, stderr=log, start_new_session=True)
         (self.server_dir / "pid").write_text(str(server.pid))
 
     def kubeconfig(self) -> str:

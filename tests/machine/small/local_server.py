@@ -1,0 +1,1 @@
+../../../tools/lab/local_server.py
