@@ -96,7 +96,8 @@ shim) build_shim; exit ;;
 esac
 
 cargo_profile=release link_level=''
-if is_for_release; then cargo_profile=dist; fi
+# Cargo would fill target/dist, which release.sh publishes, with the macros and build scripts of this profile.
+if is_for_release; then cargo_profile=dist target_dir=$target_dir/optimized; fi
 
 recorded=${SKIFF_BUILD_PROFILE:-$trained/new.profdata}
 if is_for_release && [ "$target" != "$host" ] && [ ! -f "${SKIFF_BUILD_PROFILE:-}" ]; then
