@@ -4,7 +4,8 @@
 . "$here/trees.bash"
 disk_at $D/2 ext4 400M -m 0
 up 1; separate_storage; lab hosts $L 2
-lab start $L 2 agent --server $API --token $TOKEN --eviction-hard 'nodefs.available<50%'; await "the agent" 'ready n2'
+# An unpacked runtime would take a third of the disk.
+lab start $L 2 agent --server $API --token $TOKEN --eviction-hard 'nodefs.available<50%' --runtime-source host; await "the agent" 'ready n2'
 pod bystander '' 'nodeName: n2'; running pod/bystander
 
 filled data n2 note; old=$(directory_of data); head -c 100M /dev/zero >$old/blob

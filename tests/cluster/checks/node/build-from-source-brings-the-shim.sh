@@ -7,7 +7,9 @@ shim=${SKIFF_RUNTIME_SHIM:-${CARGO_TARGET_DIR:-$sources/target}/shim/debug/conta
 [ -f "$shim" ] || broken "$shim does not exist; tests/run.sh shim builds it"
 unset SKIFF_RUNTIME_SHIM
 
-mkdir $D/plain; cp "$SKIFF_BIN" $D/plain/skiff; python3 "$sources/.ci/executable.py" $D/plain/skiff
+# Without the shim or the runtime that follows the executable.
+mkdir $D/plain; cp "$SKIFF_BIN" $D/plain/skiff
+truncate -s "$(cd "$sources/.ci" && python3 -Bc 'import executable, sys; print(executable.end_of_executable(sys.stdin.buffer.read(64)))' <"$SKIFF_BIN")" $D/plain/skiff
 { cat "$shim"; echo; } >$D/newer-shim
 "$sources/tools/build/append-shim.sh" $D/plain/skiff "$shim" $D/first/skiff || broken
 "$sources/tools/build/append-shim.sh" $D/plain/skiff $D/newer-shim $D/second/skiff || broken

@@ -2,7 +2,8 @@
 # A disk that is full when a pod starts leaves an empty file in containerd's cache of CNI results. The pod can still be
 # deleted, and its sandbox and interface go with it.
 . "$CHECKS/lib.sh"
-up 1
+# The embedded containerd keeps its results in memory.
+up 1 --runtime-source host
 crictl() { on 1 env SKIFF_DATA_DIR="$D/1" skiff crictl "$@"; }
 veths() { on 1 ip -o link show type veth | wc -l; }
 
