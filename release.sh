@@ -3,7 +3,7 @@
 #
 #   ./release.sh [OPTION...]
 #
-#   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: each for which this machine has a compiler)
+#   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: each for which this machine has the tools)
 #   --binary ARCH=FILE    package a binary that was built from this commit instead of building it
 #   --shim ARCH=FILE      likewise for skiff's shim; with --binary and without this, the release has only containerd's
 #   --profile ARCH=FILE   optimize with the profile of a release, to reproduce its binary; with --binary, only publish it
@@ -37,11 +37,13 @@ can_build() {
     [ -d "$(rustc --print target-libdir --target "${rust_target[$1]}")" ]
 }
 
+has_options() { [ -n "${runtimes[$1]:-}${profiles[$1]:-}${images[$1]:-}${shims[$1]:-}" ]; }
+
 choose_architectures() {
   local arch published
   for arch in x86_64 aarch64 armv7; do
     if can_build $arch; then binaries[$arch]=''; continue; fi
-    [ -z "${runtimes[$arch]:-}${profiles[$arch]:-}${images[$arch]:-}${shims[$arch]:-}" ] || fail "building for $arch requires $(cross_tools $arch)"
+    ! has_options $arch || fail "building for $arch requires $(cross_tools $arch)"
     # Its machines follow the channels, and would find no file.
     published=("$out"/*/skiff-$arch.g[z])
     [ ${#published[@]} = 0 ] || fail "$out has releases for $arch, which requires $(cross_tools $arch); to leave it out, name the others with --arch"
@@ -79,6 +81,9 @@ read_options() {
     shift 2
   done
   [ ${#binaries[@]} -gt 0 ] || choose_architectures
+  for arch in "${!rust_target[@]}"; do
+    [[ -v binaries[$arch] ]] || ! has_options "$arch" || say "ignoring the options for $arch, which neither --arch nor --binary names"
+  done
   [[ -z $url || $url =~ ^https?://[][A-Za-z0-9._~:/%+-]+$ ]] || fail "--url: expected https://HOST/PATH, not '$url'"
   command -v libdeflate-gzip >/dev/null || fail "libdeflate-gzip is missing; install libdeflate-tools"
   [ -z "$key" ] || openssl dgst -sha256 -sign "$key" /dev/null >/dev/null 2>&1 || fail "--key: $key is not an ECDSA or RSA private key"
