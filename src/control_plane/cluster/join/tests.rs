@@ -1,4 +1,4 @@
-//! Tests of the renewal of an agent's certificates, over real sockets.
+//! Tests of an agent's join and of the renewal of its certificates, over real sockets.
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -121,6 +121,26 @@ async fn an_agent_follows_a_ca_rotation_with_its_old_token() {
     rotation::stage(&both, &rotation::finish(&both.shared().unwrap()).unwrap()).unwrap();
     let new = restart_both().await;
     assert!(!new.server_ca.anchors().contains(old.server_ca.der()));
+    scope.stop(LIFE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_records_its_name_before_the_response() {
+    let folder = tempfile::tempdir().unwrap();
+    let pki = Arc::new(Pki::open(&folder.path().join("tls"), vec!["127.0.0.1".into()], now_secs()).unwrap());
+    let scope = Scope::root("test");
+    let (_, server) = TestServer::start(&pki, &scope, admitting(&pki, &Arc::new(true.into()), &Arc::default())).await;
+    let mut config = agent(&folder.path().join("data"), &server.authority(), "sesame");
+    config.remember_name = |dir, name| {
+        assert!(!dir.join("joined.json").exists(), "an agent that ends here would have joined without a name");
+        std::fs::write(dir.join("granted"), name).unwrap();
+    };
+
+    join(&config).await.unwrap();
+
+    let dir = folder.path().join("data/agent");
+    assert_eq!(std::fs::read_to_string(dir.join("granted")).unwrap(), "edge-1");
+    assert!(dir.join("joined.json").exists());
     scope.stop(LIFE).await;
 }
 
