@@ -125,7 +125,7 @@ async fn an_agent_follows_a_ca_rotation_with_its_old_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_records_its_name_before_the_response() {
+async fn an_agent_records_its_name_before_it_saves_the_response() {
     let folder = tempfile::tempdir().unwrap();
     let pki = Arc::new(Pki::open(&folder.path().join("tls"), vec!["127.0.0.1".into()], now_secs()).unwrap());
     let scope = Scope::root("test");

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The kubelet answers 408 to a request whose body breaks off. Servers take 400 for an action that it does not know, and give up.
+# The kubelet answers 408 to a request whose body breaks off. Servers take 400 to mean that the kubelet lacks the action, and give up.
 . "$CHECKS/lib.sh"
 up 1
 {
@@ -7,6 +7,8 @@ up 1
   k create clusterrole mover --verb create --resource nodes/proxy
   k create clusterrolebinding mover --clusterrole mover --serviceaccount default:mover
 } >/dev/null
+# The kubelet would remember an early denial.
+within 20 k --as system:serviceaccount:default:mover auth can-i create nodes --subresource proxy || broken "the account has no rights"
 header=$(bearer "$(token default mover)")
 
 # post BODY LENGTH: announces LENGTH bytes and prints the status. If BODY is shorter, the client closes its half of the connection.
@@ -28,5 +30,6 @@ PYTHON
 
 is "a whole request" 200 "$(post '[]' 2)"
 is "a whole request that makes no sense" 400 "$(post '[' 1)"
+is "a valid list of over 64 KiB" 400 "$(post "$(printf '[%65535s]' '')" 65537)"
 is "a request that breaks off" 408 "$(post '[' 2)"
 tally
