@@ -66,6 +66,8 @@ pub enum HolderStep {
     Extend { guarded: Pods, write: Lease },
     /// Write without a renewal.
     Write(Lease),
+    /// Write this idle record. An answer that shows it releases all pods, because it voids every earlier write.
+    GiveBack(Lease),
     /// The lease lists exactly these pods, and they must not run.
     Wait(Pods),
 }
@@ -86,8 +88,8 @@ pub fn is_known_to(node: &Node) -> bool {
     skiff_release(&node.status.node_info.kubelet_version).is_some_and(|release| release >= FIRST_RELEASE)
 }
 
-/// Returns the options of a renewal's read. It needs a server, which leaves out all of the Node but the lease.
-pub fn read_options() -> Options {
+/// Returns the options of a node's reads and writes. They need a server, which leaves out all of the Node but the lease.
+pub fn call_options() -> Options {
     let other = vec![(CURRENT.into(), "1".into()), (ONLY_ANNOTATION.into(), ANNOTATION.into())];
     Options { other, ..Options::default() }
 }
@@ -130,7 +132,7 @@ impl Holder {
         match (lease.state, self.wanted) {
             (State::Fenced, _) if !self.is_clean => HolderStep::Wait(lease.pods.clone()),
             (State::Idle, None) if !self.may_have_written => HolderStep::Settle(Pods::new()),
-            (State::Fenced, _) | (_, None) => HolderStep::Write(Lease::idle(revision)),
+            (State::Fenced, _) | (_, None) => HolderStep::GiveBack(Lease::idle(revision)),
             (State::Revoked, Some(_)) => HolderStep::Write(lease.with_state(State::Held, revision)),
             (State::Held, Some(pods)) if pods == lease.pods && !self.may_have_written => HolderStep::Settle(pods),
             (State::Idle | State::Held, Some(pods)) => HolderStep::Extend {

@@ -27,6 +27,7 @@ enum Weakness {
     PodsStartUnasked,
     LateWritesAreForgotten,
     NodeReturnsUnclean,
+    PodsAreReleasedUnanswered,
 }
 
 #[derive(Clone, Default)]
@@ -50,6 +51,8 @@ struct Process {
     gate: Fence,
     is_sure: bool,
     call: Option<Duration>,
+    /// The call gives the lease back, after a read that was sent at this time.
+    giving_back_since: Option<Duration>,
     next_read: Duration,
 }
 
@@ -199,6 +202,9 @@ impl World {
             Message::Written { call } if self.machine.process.call == Some(call) => {
                 self.machine.process.is_sure = true;
                 self.machine.process.next_read = Duration::ZERO;
+                if let Some(start) = self.machine.process.giving_back_since {
+                    self.renew(Pods::new(), start, true);
+                }
             }
             Message::ReadAnswer { .. } | Message::Written { .. } => (),
         }
@@ -220,6 +226,7 @@ impl World {
     fn begin_call(&mut self) -> Duration {
         let now = self.node_time();
         self.machine.process.call = Some(now);
+        self.machine.process.giving_back_since = None;
         self.machine.process.next_read = now + CALL_TIMEOUT;
         now
     }
@@ -240,13 +247,19 @@ impl World {
             self.renew(listed, start, false);
         }
 
-        let lease = match holder.step(record.lease.as_ref(), record.revision) {
+        let step = holder.step(record.lease.as_ref(), record.revision);
+        let is_giving_back = matches!(step, HolderStep::GiveBack(_));
+        if is_giving_back && self.has(Weakness::PodsAreReleasedUnanswered) {
+            self.renew(Pods::new(), start, true);
+        }
+
+        let lease = match step {
             HolderStep::Settle(pods) => {
                 self.renew(pods, start, true);
                 None
             }
             HolderStep::Extend { guarded, write } => self.renew(guarded, start, false).then_some(write),
-            HolderStep::Write(write) => Some(write),
+            HolderStep::Write(write) | HolderStep::GiveBack(write) => Some(write),
             HolderStep::Wait(pods) => {
                 self.machine.process.gate.renew(&Renewal::none(pods));
                 None
@@ -255,6 +268,7 @@ impl World {
         if lease.is_some() {
             self.machine.process.is_sure = false;
             let call = Some(self.begin_call());
+            self.machine.process.giving_back_since = is_giving_back.then_some(start);
             self.send(Message::Write { call, record: Record { lease, ..record } }, self.faults.requests_lost);
         }
     }
@@ -374,6 +388,7 @@ fn every_rule_is_needed() {
         Weakness::PodsStartUnasked,
         Weakness::LateWritesAreForgotten,
         Weakness::NodeReturnsUnclean,
+        Weakness::PodsAreReleasedUnanswered,
     ] {
         assert!((0..20_000).any(|seed| !World::new(seed, Some(weakness)).survives_faults()), "{weakness:?}");
     }

@@ -76,7 +76,9 @@ async fn renew(home: &ServerHandle, leader: &ServerHandle, reads: Reads) -> Opti
     let holder = Holder { wanted: Some(pods), may_have_written: false, is_clean: true };
     match holder.step(Lease::of(&node).as_ref(), node.revision().0) {
         HolderStep::Settle(_) => return Some(Step { sent, revision: node.revision() }),
-        HolderStep::Extend { write: lease, .. } | HolderStep::Write(lease) => write(leader, Some(&node), &lease).await,
+        HolderStep::Extend { write: lease, .. } | HolderStep::Write(lease) | HolderStep::GiveBack(lease) => {
+            write(leader, Some(&node), &lease).await
+        }
         HolderStep::Wait(_) => None,
     };
     None

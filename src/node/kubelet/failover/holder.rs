@@ -1,5 +1,6 @@
 //! Holds the node's lease: reads it, has the guard renew it, and writes it. [`Holder`] decides each step.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
@@ -9,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::exclusive::Finder;
+use super::failures::{CALL_RETRY, Failures};
 use super::guard::{self, Order};
 use super::{gate, guard_link, remains, resets, uptime};
 use skiff_base::backoff::Backoff;
@@ -21,13 +23,11 @@ use skiff_failover::lease::{self, Holder, HolderStep, Lease, Pods, RENEW_INTERVA
 use skiff_object::kind::{NODE, POD};
 use skiff_object::tree::json;
 use skiff_object::view::Pod;
-use skiff_object::{Body, ObjectRef, Reason, Reply, Status, Verb};
+use skiff_object::{Body, ObjectRef, PatchKind, Reason, Reply, Status, Verb};
 
 pub const CANNOT_FENCE: &str = "CannotFence";
 /// Two calls in a row may get lost before the lease runs out.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
-const CALL_RETRY: Duration = Duration::from_millis(500);
-const RETRY_WITHOUT_PODS: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 const GUARD_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -123,14 +123,15 @@ impl Setup {
 impl LeaseKeeper {
     async fn run(&mut self) {
         let mut is_stopping = IS_STOPPING.subscribe();
-        let mut failures = 0_u32;
+        let mut failures = Failures::default();
         loop {
-            let next = self.round().await;
-            failures = if next.is_ok() { 0 } else { failures.saturating_add(1) };
-            let next = next.unwrap_or_else(|status| {
-                tracing::debug!(%status, "cannot renew the lease of fail-over; retrying");
-                Next::After(if self.may_guard_pods { CALL_RETRY } else { RETRY_WITHOUT_PODS.delay(failures) })
-            });
+            let next = match self.round().await {
+                Ok(next) => {
+                    failures = Failures::default();
+                    next
+                }
+                Err(status) => Next::After(failures.pause_after(&status, self.may_guard_pods)),
+            };
             tokio::select! {
                 () = until_due(&self.setup, next) => (),
                 _ = self.wanted.changed() => (),
@@ -146,7 +147,7 @@ impl LeaseKeeper {
         }
 
         let until = uptime() + lease::DURATION;
-        let node = in_time(self.read_node()).await?;
+        let node = self.call(Verb::Get, Body::None).await?;
         let lease = Lease::of(&node);
         // After a boot, no guard tells of a lease. One that was revoked is taken back without `Extend`.
         if lease.as_ref().is_some_and(|lease| matches!(lease.state, State::Held | State::Revoked)) {
@@ -167,6 +168,12 @@ impl LeaseKeeper {
                 }
             }
             HolderStep::Write(write) => self.write(&node, &write).await?,
+            HolderStep::GiveBack(idle) => {
+                self.write(&node, &idle).await?;
+                // If the whole site shuts down, the quorum may end before another read.
+                let renewal = Renewal { pod_uids: BTreeSet::new(), until, is_settled: true };
+                return Ok(self.settle(Some(idle), renewal).await);
+            }
             HolderStep::Wait(pods) => {
                 gate::renew(&Renewal::none(pods));
                 // A fenced node has nothing to give back.
@@ -177,9 +184,10 @@ impl LeaseKeeper {
         Ok(Next::After(Duration::ZERO))
     }
 
-    async fn read_node(&self) -> Result<ObjectRef, Status> {
+    /// Returns the Node as a server has stored it.
+    async fn call(&self, verb: Verb, body: Body) -> Result<ObjectRef, Status> {
         let target = target(&NODE, "", &self.setup.node, "");
-        match self.setup.client.send(Verb::Get, target, lease::read_options(), Body::None).await? {
+        match in_time(self.setup.client.send(verb, target, lease::call_options(), body)).await? {
             Reply::Object { object, .. } => Ok(object),
             _ => Err(Status::internal("the server has not answered with a Node")),
         }
@@ -289,7 +297,11 @@ impl LeaseKeeper {
         let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "annotations": annotations}});
 
         self.may_have_written = true;
-        in_time(self.setup.client.patch_quietly(&NODE, node.key(), "", &patch)).await?;
+        let stored = self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await?;
+        // The server also reports success for a write that admission has changed.
+        if Lease::of(&stored).as_ref() != Some(lease) {
+            return Err(Status::new(Reason::Invalid, "the server has stored another lease"));
+        }
         self.may_have_written = false;
         Ok(())
     }
@@ -311,4 +323,41 @@ async fn until_due(setup: &Setup, next: Next) {
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     timeout(CALL_TIMEOUT, call).await.map_err(|_| Status::new(Reason::Timeout, "no server has answered"))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{TestNode, object};
+
+    #[tokio::test]
+    async fn a_write_that_leaves_the_lease_as_it_was_gives_nothing_back() {
+        let held = Lease { state: State::Held, pods: Pods::from([("uid".into(), "default/db-0".into())]), serial: 0 };
+        let annotations = json!({lease::ANNOTATION: held.to_annotation()});
+        let node = TestNode::with(vec![object(&NODE, "n1", json!({"metadata": {"annotations": annotations}}))]).await;
+        let setup = Setup {
+            node: "n1".into(),
+            data_dir: node.ctx.config.data_dir.clone(),
+            kubelet_dir: None,
+            device: None,
+            cache: node.ctx.cache.clone(),
+            client: node.ctx.client.clone(),
+            problems: Problems::in_dir(&node.ctx.paths.run),
+        };
+        let mut keeper = LeaseKeeper {
+            setup,
+            paths: node.ctx.paths.clone(),
+            wanted: watch::channel(None).1,
+            may_have_written: false,
+            may_guard_pods: false,
+            is_boot_recorded: false,
+            guard_failures: 0,
+            // This has the effect of `IS_STOPPING`, which other tests change.
+            unable_until: Duration::MAX,
+        };
+
+        assert!(keeper.round().await.is_err_and(|status| status.is(Reason::Invalid)));
+        assert_eq!(node.patches(), 1);
+        assert!(*MAY_HOLD.borrow() && keeper.may_have_written);
+    }
 }

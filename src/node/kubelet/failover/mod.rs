@@ -4,6 +4,7 @@
 //! lets the machine be reset. See `docs/development/design/failover.md`.
 
 mod exclusive;
+mod failures;
 pub(crate) mod gate;
 pub mod guard;
 mod guard_link;
