@@ -16,7 +16,7 @@ use skiff_client::ObjectView;
 use skiff_cluster::certificate::list::Validity;
 use skiff_failover::suspicion;
 use skiff_ingress::node::UNUSABLE_PORT;
-use skiff_kubelet::failover::CANNOT_FENCE;
+use skiff_kubelet::failover::{CANNOT_FENCE, LEASE_REFUSED};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::logs::forward::NOT_FORWARDED;
 use skiff_kubelet::node::host;
@@ -276,6 +276,7 @@ pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
     // Pods run in spite of these.
     let minor = [
         CANNOT_FENCE,
+        LEASE_REFUSED,
         host::CGROUPS_MISSING,
         host::OPEN_FILES_LIMITED,
         NOT_FORWARDED,

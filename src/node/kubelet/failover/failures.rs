@@ -1,9 +1,8 @@
-//! How long the holder of the lease pauses after a failed round, and what it logs.
+//! How long the holder of the lease pauses after a failed round.
 
 use std::time::Duration;
 
 use skiff_base::backoff::Backoff;
-use skiff_failover::lease::ANNOTATION;
 use skiff_object::{Reason, Status};
 
 pub const CALL_RETRY: Duration = Duration::from_millis(500);
@@ -16,20 +15,11 @@ const PROMPT_RETRIES_MAX: u32 = 5;
 pub struct Failures {
     count: u32,
     prompt_retries: u32,
-    has_warned: bool,
 }
 
 impl Failures {
     pub fn pause_after(&mut self, status: &Status, may_guard_pods: bool) -> Duration {
         self.count = self.count.saturating_add(1);
-        if status.is(Reason::Invalid) && !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!(
-                %status,
-                "cannot write the lease of fail-over: admission policies and webhooks must let nodes set the annotation {ANNOTATION}"
-            );
-        } else {
-            tracing::debug!(%status, "cannot renew the lease of fail-over; retrying");
-        }
 
         // At a shutdown, the write that gives the lease back conflicts with the node's own status, and the quorum is about to end.
         if status.is(Reason::Conflict) && self.prompt_retries < PROMPT_RETRIES_MAX {

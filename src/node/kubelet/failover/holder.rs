@@ -26,6 +26,7 @@ use skiff_object::view::Pod;
 use skiff_object::{Body, ObjectRef, PatchKind, Reason, Reply, Status, Verb};
 
 pub const CANNOT_FENCE: &str = "CannotFence";
+pub const LEASE_REFUSED: &str = "LeaseRefused";
 /// Two calls in a row may get lost before the lease runs out.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 const GUARD_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
@@ -130,7 +131,10 @@ impl LeaseKeeper {
                     failures = Failures::default();
                     next
                 }
-                Err(status) => Next::After(failures.pause_after(&status, self.may_guard_pods)),
+                Err(status) => {
+                    tracing::debug!(%status, "cannot renew the lease of fail-over; retrying");
+                    Next::After(failures.pause_after(&status, self.may_guard_pods))
+                }
             };
             tokio::select! {
                 () = until_due(&self.setup, next) => (),
@@ -249,6 +253,7 @@ impl LeaseKeeper {
             resets::forget(&self.paths.kubelet.join(resets::FILE));
         }
         if state.is_none() {
+            self.setup.problems.set(LEASE_REFUSED, None);
             self.setup.problems.set(CANNOT_FENCE, None);
         }
         MAY_HOLD.send_replace(state == Some(State::Held));
@@ -297,13 +302,25 @@ impl LeaseKeeper {
         let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "annotations": annotations}});
 
         self.may_have_written = true;
-        let stored = self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await?;
-        // The server also reports success for a write that admission has changed.
-        if Lease::of(&stored).as_ref() != Some(lease) {
-            return Err(Status::new(Reason::Invalid, "the server has stored another lease"));
-        }
-        self.may_have_written = false;
-        Ok(())
+        let refusal = match self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await {
+            Ok(stored) if Lease::of(&stored).as_ref() == Some(lease) => {
+                self.may_have_written = false;
+                self.setup.problems.set(LEASE_REFUSED, None);
+                return Ok(());
+            }
+            // The server also reports success for a write that admission has changed.
+            Ok(_) => Status::new(Reason::Invalid, "the server has stored another lease"),
+            // A webhook that denies a write need not give a reason.
+            Err(status) if matches!(status.code(), 400 | 403 | 422) => status,
+            Err(status) => return Err(status),
+        };
+
+        let message = format!(
+            "fail-over cannot write its lease and may kill pods in vain, so admission must let nodes set the annotation {}: {refusal}",
+            lease::ANNOTATION
+        );
+        self.setup.problems.set(LEASE_REFUSED, Some(message));
+        Err(refusal)
     }
 }
 
@@ -359,5 +376,6 @@ mod tests {
         assert!(keeper.round().await.is_err_and(|status| status.is(Reason::Invalid)));
         assert_eq!(node.patches(), 1);
         assert!(*MAY_HOLD.borrow() && keeper.may_have_written);
+        assert!(matches!(keeper.setup.problems.all()[..], [(LEASE_REFUSED, _)]));
     }
 }

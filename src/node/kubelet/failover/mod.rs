@@ -16,7 +16,7 @@ mod softdog;
 mod watchdog;
 
 pub(crate) use holder::set_stopping;
-pub use holder::{CANNOT_FENCE, Setup, give_back};
+pub use holder::{CANNOT_FENCE, LEASE_REFUSED, Setup, give_back};
 
 /// The time since the boot, with the time in which the machine has slept. All its processes share this clock.
 fn uptime() -> std::time::Duration {

@@ -23,10 +23,16 @@ END
 is_called_by() { admin_host=$1 k label node n1 probe=1 --dry-run=server 2>&1 | grep 'the webhook was called'; }
 within 30 'is_called_by 1 && is_called_by 2' || broken "the webhook is not called: $(tail -n 1 $D/background.log)"
 
+# With only one server in reach, no second copy of the write can answer first with a conflict.
+on 4 ip route add unreachable 198.18.0.2 || broken "no route"
 kill -TERM "$(pid 4)"
-# After a conflict, the node has to be heard once more.
-within 15 'sleep 2; has_lease 4 Idle || ! on 4 nft flush chain inet mute out' || wrong "the lease is not given back"
-[ -e $D/was-muted ] || broken "the node was not muted"
+has_given_back_while_muted() {
+  [ -e $D/was-muted ] || return
+  within 3 has_lease 4 Idle && return
+  # After a conflict, the node has to be heard once more.
+  rm $D/was-muted; on 4 nft flush chain inet mute out; false
+}
+within 15 has_given_back_while_muted || wrong "the lease is $(lease 4), and the node is not muted"
 sleep 20
 is "the pod" "$first" "$(processes db)"
 is "resets" '' "$(resets)"

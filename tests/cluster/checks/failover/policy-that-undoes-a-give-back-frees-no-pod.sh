@@ -22,7 +22,7 @@ spec:
 {apiVersion: admissionregistration.k8s.io/v1, kind: MutatingAdmissionPolicyBinding, metadata: {name: undo}, spec: {policyName: undo}}
 END
 is_undone_by() {
-  admin_host=$1 k --as system:node:n4 --as-group system:nodes annotate node n4 probe=1 --dry-run=server -o json | jq -e '.metadata.annotations.probe == null'
+  [ "$(admin_host=$1 k --as system:node:n4 --as-group system:nodes annotate node n4 probe=1 --dry-run=server -o json | jq .metadata.annotations.probe)" = null ]
 }
 within 30 'is_undone_by 1 && is_undone_by 2' || broken "the policy has no effect"
 
@@ -30,4 +30,10 @@ lab stop $L 4
 is "warnings" 1 "$(grep -c 'must let nodes set the annotation' $D/4.log)"
 is "the lease" '(Held|Revoked) default/db-0' "$(lease 4)"
 is "the end of the pod" yes "$(within 30 '! processes db' && echo yes)"
+
+lab start $L 4
+is "the status" yes "$(works 'problems | grep "LeaseRefused node/n4"')"
+k delete mutatingadmissionpolicybinding undo >/dev/null
+is "the pod without the policy" yes "$(works processes db)"
+is "the status without the policy" yes "$(works '! problems | grep LeaseRefused')"
 tally
