@@ -77,6 +77,8 @@ archive=$D/mirror/dist/rustc-$platform.tar.gz
 cp $archive $D/intact; echo >>$archive
 is "a damaged download" ".*error: cannot download Rust $required;.*" "$(build)"
 cp $D/intact $archive
+# rustup leaves this if it has begun to unpack another part before it finds the damage.
+setpriv --reuid 61234 --regid 61234 --clear-groups mkdir -p "$clone/target/rust/rustup/toolchains/$required-$platform/lib/rustlib"
 own="tester, 8 jobs, $clone/target/rust/rustup/toolchains/$required-$platform/bin/rustc"
 is "an old Rust" "$own" "$(build)"
 is "the reason" 1 "$(grep -c "Rust 1.63.0 is older than the required $required: downloading" $D/said)"
@@ -84,6 +86,8 @@ is "the user's home" ".profile a clone rust" "$(find $D/home -mindepth 1 -maxdep
 is "files of root" "" "$(find "$clone" -user 0)"
 rm -r $D/home/rust
 is "a second build" "$own" "$(build RUSTUP_DIST_SERVER=$mirror/absent)"
+rm "$clone"/target/rust/rustup/toolchains/*/bin/rustc
+is "a toolchain without its compiler" "$own" "$(build)"
 rm -r "$clone/target"
 is "no Rust" "$own" "$(build)"
 is "the reason" 1 "$(grep -c "is not installed: downloading" $D/said)"
