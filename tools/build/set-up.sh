@@ -89,10 +89,11 @@ download_rust() {
     [ "$(head -c 4 "$own_rust/rustup-init" | tail -c 3)" = ELF ] || fail "$address is no program, but perhaps the page of a proxy; $advice"
 
     # find_rust has found no use for what a failed download has left, and rustup would take it for an installed toolchain.
-    as_builder rm -rf "$own_rust/rustup/toolchains/$rust_version"-*
+    remains=$own_rust/rustup/toolchains/$rust_version-$platform
+    as_builder rm -rf "$remains" || fail "cannot remove the unusable toolchain $remains; remove it yourself, and try again"
     as_builder env RUSTUP_HOME="$own_rust/rustup" CARGO_HOME="$own_rust/cargo" RUSTUP_INIT_SKIP_PATH_CHECK=yes \
         "$own_rust/rustup-init" -y --quiet --no-modify-path --profile minimal --default-toolchain "$rust_version" \
-        --component clippy --component rustfmt >/dev/null || fail "cannot download Rust $rust_version; $advice"
+        --default-host "$platform" --component clippy --component rustfmt >/dev/null || fail "cannot download Rust $rust_version; $advice"
     rm "$own_rust/rustup-init"
     find_rust || fail "the toolchain in $own_rust does not run on this machine; remove it, and install Rust $rust_version yourself"
     say "to use that toolchain yourself, put ${PATH%%:*} into your PATH"
