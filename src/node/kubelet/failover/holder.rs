@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::exclusive::Finder;
 use super::failures::{CALL_RETRY, Failures};
 use super::guard::{self, Order};
+use super::refusals::Refusals;
 use super::{gate, guard_link, remains, resets, uptime};
 use skiff_base::backoff::Backoff;
 use skiff_base::problems::Problems;
@@ -60,6 +61,7 @@ struct LeaseKeeper {
     guard_failures: u32,
     /// Until this uptime, the node counts as unable to fence.
     unable_until: Duration,
+    refusals: Refusals,
 }
 
 /// This says when the next round is due.
@@ -116,6 +118,7 @@ impl Setup {
             is_boot_recorded: false,
             guard_failures: 0,
             unable_until: Duration::ZERO,
+            refusals: Refusals::default(),
         };
         scope.supervise_with("fail-over lease", keeper, |keeper| Box::pin(keeper.run()));
     }
@@ -252,13 +255,15 @@ impl LeaseKeeper {
         if is_stopping && std::mem::take(&mut self.is_boot_recorded) {
             resets::forget(&self.paths.kubelet.join(resets::FILE));
         }
-        if state.is_none() {
-            self.setup.problems.set(LEASE_REFUSED, None);
-            self.setup.problems.set(CANNOT_FENCE, None);
-        }
         MAY_HOLD.send_replace(state == Some(State::Held));
 
         match state {
+            None if self.refusals.is_recent(uptime()) => Next::After(RENEW_INTERVAL),
+            None => {
+                self.forget_refusals();
+                self.setup.problems.set(CANNOT_FENCE, None);
+                Next::Unless(None)
+            }
             Some(State::Idle) if !is_stopping => Next::After(self.unable_until.saturating_sub(uptime())),
             _ => Next::Unless(lease),
         }
@@ -305,22 +310,23 @@ impl LeaseKeeper {
         let refusal = match self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await {
             Ok(stored) if Lease::of(&stored).as_ref() == Some(lease) => {
                 self.may_have_written = false;
-                self.setup.problems.set(LEASE_REFUSED, None);
+                self.forget_refusals();
                 return Ok(());
             }
             // The server also reports success for a write that admission has changed.
             Ok(_) => Status::new(Reason::Invalid, "the server has stored another lease"),
-            // A webhook that denies a write need not give a reason.
-            Err(status) if matches!(status.code(), 400 | 403 | 422) => status,
-            Err(status) => return Err(status),
+            Err(status) => status,
         };
 
-        let message = format!(
-            "fail-over cannot write its lease and may kill pods in vain, so admission must let nodes set the annotation {}: {refusal}",
-            lease::ANNOTATION
-        );
-        self.setup.problems.set(LEASE_REFUSED, Some(message));
+        if let Some(message) = self.refusals.add(&refusal, uptime()) {
+            self.setup.problems.set(LEASE_REFUSED, Some(message));
+        }
         Err(refusal)
+    }
+
+    fn forget_refusals(&mut self) {
+        self.refusals = Refusals::default();
+        self.setup.problems.set(LEASE_REFUSED, None);
     }
 }
 
@@ -339,7 +345,8 @@ async fn until_due(setup: &Setup, next: Next) {
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    timeout(CALL_TIMEOUT, call).await.map_err(|_| Status::new(Reason::Timeout, "no server has answered"))?
+    // The pool of servers repeats a call after an internal error, so a broken webhook ends here too.
+    timeout(CALL_TIMEOUT, call).await.map_err(|_| Status::new(Reason::Timeout, "no server has accepted it in time"))?
 }
 
 #[cfg(test)]
@@ -371,6 +378,7 @@ mod tests {
             guard_failures: 0,
             // This has the effect of `IS_STOPPING`, which other tests change.
             unable_until: Duration::MAX,
+            refusals: Refusals::default(),
         };
 
         assert!(keeper.round().await.is_err_and(|status| status.is(Reason::Invalid)));

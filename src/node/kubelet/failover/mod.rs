@@ -10,6 +10,7 @@ pub mod guard;
 mod guard_link;
 mod holder;
 pub(crate) mod killed;
+mod refusals;
 mod remains;
 mod resets;
 mod softdog;
