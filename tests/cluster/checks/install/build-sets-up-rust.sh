@@ -89,11 +89,11 @@ is "a second build" "$own" "$(build RUSTUP_DIST_SERVER=$mirror/absent)"
 rm "$clone"/target/rust/rustup/toolchains/*/bin/rustc
 shared=$clone/target/rust/rustup/toolchains/$required-$(uname -m)-unknown-linux-musl
 install -d -o 61234 "$shared"
-chmod a-w "${shared%/*}"
-is "a toolchain that cannot be removed" ".*error: cannot remove the unusable toolchain .*-$platform; remove it yourself.*" "$(build)"
-chmod u+w "${shared%/*}"
 is "a toolchain without its compiler" "$own" "$(build)"
 is "the toolchain of another platform" yes "$([ -d "$shared" ] && echo yes)"
+rm "$clone"/target/rust/rustup/toolchains/*/bin/rustc
+chmod a-w "${shared%/*}"
+is "a toolchain that cannot be removed" ".*error: cannot remove the unusable toolchain .*-$platform; remove it yourself.*" "$(build)"
 rm -r "$clone/target"
 is "no Rust" "$own" "$(build)"
 is "the reason" 1 "$(grep -c "is not installed: downloading" $D/said)"

@@ -26,6 +26,7 @@ for minute in 01 02 03; do
   done
   written=$(($(entries) - before))
   [ $written -gt 2 ] || break
+  sleep 10
 done
 is "log entries of 20 renewals" '[0-2]' $written
 
