@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::exclusive::Finder;
 use super::failures::{CALL_RETRY, Failures};
 use super::guard::{self, Order};
-use super::refusals::Refusals;
+use super::refusals::{Refusal, Refusals};
 use super::{gate, guard_link, remains, resets, uptime};
 use skiff_base::backoff::Backoff;
 use skiff_base::problems::Problems;
@@ -307,7 +307,8 @@ impl LeaseKeeper {
         let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "annotations": annotations}});
 
         self.may_have_written = true;
-        let refusal = match self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await {
+        let sent_at = uptime();
+        let status = match self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await {
             Ok(stored) if Lease::of(&stored).as_ref() == Some(lease) => {
                 self.may_have_written = false;
                 self.forget_refusals();
@@ -318,10 +319,11 @@ impl LeaseKeeper {
             Err(status) => status,
         };
 
-        if let Some(message) = self.refusals.add(&refusal, uptime()) {
+        let refusal = Refusal { status: &status, sent_at, failed_at: uptime(), is_stopping: *IS_STOPPING.borrow() };
+        if let Some(message) = self.refusals.add(refusal) {
             self.setup.problems.set(LEASE_REFUSED, Some(message));
         }
-        Err(refusal)
+        Err(status)
     }
 
     fn forget_refusals(&mut self) {

@@ -10,8 +10,8 @@ rules='[{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [n
 conditions="[{name: node, expression: \"request.userInfo.username == 'system:node:n4'\"}]"
 # probe HOST prints the annotations that this server would store for the node.
 probe() { admin_host=$1 k --as system:node:n4 --as-group system:nodes annotate node n4 probe=1 --dry-run=server -o 'jsonpath={.metadata.annotations}' 2>&1; }
-# A node writes its lease after every start.
-restart() { lab stop $L 4 KILL; lab start $L 4; }
+# A node writes its lease when it stops, and after every start.
+start() { : >$D/4.log; lab start $L 4; }
 reports() { grep -c 'must let nodes set the annotation' $D/4.log; }
 
 apply <<<"{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: gone}, webhooks: [{
@@ -19,7 +19,11 @@ apply <<<"{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookC
   sideEffects: None, admissionReviewVersions: [v1]}]}"
 is_broken_at() { [[ $(probe $1) = *gone.example.com* ]]; }
 within 30 'is_broken_at 1 && is_broken_at 2' || broken "the webhook has no effect"
-restart
+lab stop $L 4
+is "reports at a stop" 1 "$(reports)"
+start
+# The Node may still have the report of the stopped process.
+is "a report after the start" yes "$(works reports)"
 is "the status with a broken webhook" yes "$(works 'problems | grep "LeaseRefused node/n4"')"
 k delete validatingwebhookconfiguration gone >/dev/null
 is "the status without the webhook" yes "$(works '! problems | grep LeaseRefused')"
@@ -40,10 +44,10 @@ spec:
 END
 is_stripped_at() { [[ $(probe $1) = *probe* && $(probe $1) != */lease* ]]; }
 within 30 'is_stripped_at 1 && is_stripped_at 2' || broken "the policy has no effect"
-restart
+lab stop $L 4 KILL; start
 is "the status with the policy" yes "$(works 'problems | grep "LeaseRefused node/n4"')"
 sleep 20
-is "reports of the webhook and the policy" 2 "$(reports)"
+is "reports of the policy" 1 "$(reports)"
 k delete mutatingadmissionpolicybinding strip >/dev/null
 is "the lease without the policy" yes "$(works has_lease 4 'Held default/db-0')"
 is "the status without the policy" yes "$(works '! problems | grep LeaseRefused')"
