@@ -100,13 +100,20 @@ async fn a_torn_final_write_is_dropped_and_not_reported_as_corruption() {
     assert_eq!((fixture.shown(), fixture.store.damages().borrow().len()), (before, 0));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_follower_with_a_corrupted_log_rejoins_as_a_new_member() {
-    let mut cluster = super::cluster::Cluster::of(3, 1).await;
+/// Every server has written each entry on its own. One that lags would write many as its last batch, in which damage
+/// looks like a torn write.
+async fn written_cluster() -> super::cluster::Cluster {
+    let cluster = super::cluster::Cluster::of(3, 1).await;
     for n in 0..30 {
         cluster.run(&format!("create a/x{n} {n}")).await;
+        cluster.agreed().await;
     }
-    cluster.agreed().await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_corrupted_log_rejoins_as_a_new_member() {
+    let mut cluster = written_cluster().await;
     let corrupted = (1..=3).find(|id| !cluster.store(*id).leads()).unwrap();
     cluster.stop(corrupted).await;
     change(&cluster.path(corrupted), 900, 30, |byte| byte ^ 0x5a);
@@ -128,11 +135,7 @@ async fn a_follower_with_a_corrupted_log_rejoins_as_a_new_member() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reset_takes_back_the_store_of_a_follower_that_could_not_rejoin() {
-    let mut cluster = super::cluster::Cluster::of(3, 1).await;
-    for n in 0..30 {
-        cluster.run(&format!("create a/x{n} {n}")).await;
-    }
-    cluster.agreed().await;
+    let mut cluster = written_cluster().await;
     for id in 1..=3 {
         cluster.stop(id).await;
     }
