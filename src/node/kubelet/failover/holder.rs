@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::exclusive::Finder;
 use super::failures::{CALL_RETRY, Failures};
 use super::guard::{self, Order};
-use super::refusals::{Refusal, Refusals};
+use super::refusals::Refusals;
 use super::{gate, guard_link, remains, resets, uptime};
 use skiff_base::backoff::Backoff;
 use skiff_base::problems::Problems;
@@ -75,7 +75,10 @@ enum Next {
 pub async fn give_back() {
     set_stopping(true);
     if timeout(GIVE_BACK_TIMEOUT, MAY_HOLD.subscribe().wait_for(|may_hold| !may_hold)).await.is_err() {
-        tracing::warn!("cannot give the lease of fail-over back, so the pods that may start elsewhere will be killed");
+        tracing::warn!(
+            "cannot give the lease of fail-over back, so the pods that may start elsewhere will be killed; \
+             if the servers are reachable, check whether a policy or a webhook refuses changes of this Node"
+        );
     }
 }
 
@@ -307,7 +310,6 @@ impl LeaseKeeper {
         let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "annotations": annotations}});
 
         self.may_have_written = true;
-        let sent_at = uptime();
         let status = match self.call(Verb::Patch, Body::Patch(PatchKind::Merge, patch.to_string().into())).await {
             Ok(stored) if Lease::of(&stored).as_ref() == Some(lease) => {
                 self.may_have_written = false;
@@ -319,8 +321,7 @@ impl LeaseKeeper {
             Err(status) => status,
         };
 
-        let refusal = Refusal { status: &status, sent_at, failed_at: uptime(), is_stopping: *IS_STOPPING.borrow() };
-        if let Some(message) = self.refusals.add(refusal) {
+        if let Some(message) = self.refusals.add(&status, uptime()) {
             self.setup.problems.set(LEASE_REFUSED, Some(message));
         }
         Err(status)

@@ -5,25 +5,15 @@ use std::time::Duration;
 use skiff_failover::lease::ANNOTATION;
 use skiff_object::{Reason, Status};
 
-/// This is longer than one call. Each write follows a read that has succeeded, so a link that is down fails only one.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// This is shorter than the wait of a stopping skiff, so that its log has the cause.
-const PATIENCE_AT_STOP: Duration = Duration::from_secs(5);
+/// A webhook that restarts, or a change of the leader, fails writes for a shorter time.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
 /// A policy may remove the lease with each write. The leader then adds it again sooner than this.
 const REMEMBERED_FOR: Duration = Duration::from_secs(15);
 
-/// A write that has not been stored. The times are uptimes.
-pub struct Refusal<'a> {
-    pub status: &'a Status,
-    pub sent_at: Duration,
-    pub failed_at: Duration,
-    pub is_stopping: bool,
-}
-
-/// The writes that have failed since the last one that was stored.
+/// The writes that have failed since the last one that was stored. The times are uptimes.
 #[derive(Default)]
 pub struct Refusals {
-    first_sent_at: Option<Duration>,
+    failing_since: Duration,
     last_failed_at: Option<Duration>,
     reported: Option<Cause>,
 }
@@ -37,18 +27,20 @@ enum Cause {
 
 impl Refusals {
     /// Returns at most one message for each [`Cause`], because the text of a webhook's error may differ each time.
-    pub fn add(&mut self, Refusal { status, sent_at, failed_at, is_stopping }: Refusal<'_>) -> Option<String> {
+    pub fn add(&mut self, status: &Status, now: Duration) -> Option<String> {
         if status.is(Reason::Conflict) {
             return None;
         }
-        let first_sent_at = *self.first_sent_at.get_or_insert(sent_at);
-        self.last_failed_at = Some(failed_at);
+        // In a longer gap the reads have failed too, so the cause was an outage.
+        if !self.is_recent(now) {
+            self.failing_since = now;
+        }
+        self.last_failed_at = Some(now);
 
-        let patience = if is_stopping { PATIENCE_AT_STOP } else { PATIENCE };
         let cause = match status.code() {
             // A webhook that denies a write need not give a reason.
             400 | 403 | 422 => Cause::Denial,
-            _ if failed_at >= first_sent_at + patience => Cause::Failure,
+            _ if now >= self.failing_since + REPORT_AFTER => Cause::Failure,
             _ => return None,
         };
         if self.reported >= Some(cause) {
@@ -62,7 +54,7 @@ impl Refusals {
         ))
     }
 
-    /// Whether a write may be the reason why the Node has no lease. Otherwise fail-over is off.
+    /// Whether a write has failed lately. If none has and the Node has no lease, fail-over is off.
     pub fn is_recent(&self, now: Duration) -> bool {
         self.last_failed_at.is_some_and(|at| now < at + REMEMBERED_FOR)
     }
@@ -72,31 +64,30 @@ impl Refusals {
 mod tests {
     use super::*;
 
-    /// Each write takes six seconds. Returns which of them are reported.
-    fn fail(refusals: &mut Refusals, reasons: &[Reason], is_stopping: bool) -> Vec<bool> {
-        let call = Duration::from_secs(6);
-        let add = |(index, reason): (u32, &Reason)| {
-            let status = &Status::new(*reason, "no");
-            refusals.add(Refusal { status, sent_at: call * index, failed_at: call * (index + 1), is_stopping })
+    /// Takes the second and the reason of each failure. Returns the seconds of those that are reported.
+    fn reported(failures: impl IntoIterator<Item = (u64, Reason)>) -> Vec<u64> {
+        let mut refusals = Refusals::default();
+        let mut add = |(second, reason)| {
+            refusals.add(&Status::new(reason, "no"), Duration::from_secs(second)).map(|_message| second)
         };
-        (0..).zip(reasons).map(add).map(|message| message.is_some()).collect()
+        failures.into_iter().filter_map(&mut add).collect()
     }
 
     #[test]
     fn a_denial_is_reported_at_once_and_only_once() {
-        let reasons = [Reason::Forbidden, Reason::Invalid, Reason::Timeout];
-        assert_eq!(fail(&mut Refusals::default(), &reasons, false), [true, false, false]);
+        assert_eq!(reported([(0, Reason::Forbidden), (6, Reason::Invalid), (12, Reason::Timeout)]), [0]);
     }
 
     #[test]
     fn other_failures_are_reported_when_they_last_and_give_way_to_a_denial() {
-        let reasons = [Reason::Conflict, Reason::Timeout, Reason::InternalError, Reason::Timeout, Reason::Forbidden];
-        assert_eq!(fail(&mut Refusals::default(), &reasons, false), [false, false, true, false, true]);
+        let failures = (100..120).map(|second| (second, Reason::InternalError));
+        assert_eq!(reported(failures.chain([(120, Reason::Forbidden)])), [110, 120]);
     }
 
     #[test]
-    fn a_stopping_node_reports_its_first_timeout() {
-        assert_eq!(fail(&mut Refusals::default(), &[Reason::Timeout], true), [true]);
+    fn conflicts_and_failures_around_an_outage_are_not_reported() {
+        assert!(reported((0..20).map(|second| (second, Reason::Conflict))).is_empty());
+        assert!(reported([(0, Reason::Timeout), (300, Reason::ServiceUnavailable)]).is_empty());
     }
 
     #[test]
@@ -104,8 +95,8 @@ mod tests {
         let mut refusals = Refusals::default();
         assert!(!refusals.is_recent(Duration::ZERO));
 
-        fail(&mut refusals, &[Reason::Invalid], false);
-        assert!(refusals.is_recent(REMEMBERED_FOR));
-        assert!(!refusals.is_recent(REMEMBERED_FOR * 2));
+        refusals.add(&Status::new(Reason::Invalid, "no"), Duration::ZERO);
+        assert!(refusals.is_recent(REMEMBERED_FOR / 2));
+        assert!(!refusals.is_recent(REMEMBERED_FOR));
     }
 }
