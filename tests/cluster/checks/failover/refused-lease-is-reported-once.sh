@@ -19,11 +19,10 @@ apply <<<"{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookC
   sideEffects: None, admissionReviewVersions: [v1]}]}"
 is_broken_at() { [[ $(probe $1) = *gone.example.com* ]]; }
 within 30 'is_broken_at 1 && is_broken_at 2' || broken "the webhook has no effect"
-agent=$(<$D/4.pid); lab stop $L 4
+agent=$(pid 4); lab stop $L 4
 within 30 "! kill -0 $agent" || wrong "the agent does not stop"
 is "the advice at a stop" 1 "$(grep -c 'cannot give the lease .* a webhook' $D/4.log)"
 start
-# The Node may still have the report of the stopped process.
 is "a report after the start" yes "$(works reports)"
 is "the status with a broken webhook" yes "$(works 'problems | grep "LeaseRefused node/n4"')"
 k delete validatingwebhookconfiguration gone >/dev/null
