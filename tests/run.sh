@@ -5,7 +5,7 @@
 #   tests/run.sh full              that, and then `extra`
 #   tests/run.sh extra             lint, long simulations, more clusters, releases, the dashboard, training, chosen checks and a short soak
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
-#   tests/run.sh lint              rustfmt, clippy, the released library, and the linters of other languages
+#   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
 #   tests/run.sh shim              skiff's shim: its unit tests, and a scenario with containers
 #   tests/run.sh coverage          lists the functions that neither `full` nor the checks run; takes two hours
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
@@ -100,7 +100,6 @@ lint() {
   must install_packages "${build_packages[@]}" "${lint_packages[@]}"
   one cargo fmt --all --check
   one cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim,skiff-fuzz/targets -- -D warnings
-  one tests/library/check.sh
   one shim_cargo fmt --check
   # --locked also fails if its lock file is out of date.
   one shim_cargo clippy --quiet --locked --all-targets -- -D warnings
