@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use skiff::base::clock::SystemClock;
-use skiff::base::service::Scope;
-use skiff::object::{GroupResource, Key, Revision};
-use skiff::store::{
+use skiff_base::clock::SystemClock;
+use skiff_base::service::Scope;
+use skiff_object::{GroupResource, Key, Revision};
+use skiff_store::{
     Action, Command, Endpoint, Etcd, EtcdOptions, Expect, External, KeyRange, Options, Payload, RingLimits, Role,
     Store, Write,
 };

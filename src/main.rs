@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use skiff::cmd;
 use skiff_config::local::Installation;
+use skiff_kubelet::evict::memory::watchdog;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -47,13 +48,9 @@ fn main() -> ExitCode {
             return skiff_kubelet::cgroups::guardian::main();
         }
         Some(name) if name == skiff_kubelet::failover::guard::PROGRAM => return skiff_kubelet::failover::guard::main(),
+        Some(name) if name == watchdog::PROGRAM => return watchdog::main(),
         Some(name) if name == skiff_restic::jail::PROGRAM => return skiff_restic::jail::main(),
         _ => (),
-    }
-    if let Some(code) =
-        std::env::args_os().next().and_then(|name| skiff_kubelet::evict::memory::watchdog::run_if_named(&name))
-    {
-        return code;
     }
     if let Some(code) = std::env::args().next().and_then(|argv0| skiff_network::cni::run_if_named(&argv0)) {
         return code;

@@ -384,23 +384,6 @@ fn crates_and_calls_stay_behind_their_fences() {
     report(problems);
 }
 
-/// `tests/library/check.sh` also finds the export of a whole module, which the text does not show.
-#[test]
-fn the_root_library_exports_no_glob() {
-    let mut problems = Vec::new();
-    for source in sources().iter().filter(|source| source.is_at(&["src/lib.rs", "src/cmd/mod.rs", "src/released/"])) {
-        let mut is_in_export = false;
-        for (n, line) in source.code() {
-            is_in_export |= line.contains("pub use ");
-            if is_in_export && line.contains('*') {
-                problems.push(format!("{}:{n}: a glob would export every new item; name the items", source.path));
-            }
-            is_in_export &= !line.contains(';');
-        }
-    }
-    report(problems);
-}
-
 #[test]
 fn pure_files_stay_pure() {
     let sources = sources();

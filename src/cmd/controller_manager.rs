@@ -25,7 +25,7 @@ use skiff_cluster::cluster::{PeerClient, failover_obstacle};
 use skiff_config::components::{COREDNS, LOCAL_STORAGE};
 use skiff_controllers::CONTROLLERS;
 use skiff_controllers::node::failover::Setting;
-use skiff_controllers::runtime::{self, Options, Settings, SignerRef};
+use skiff_controllers::runtime::{self, Settings, SignerRef};
 use skiff_controllers::{autoscaler, local_path};
 use skiff_object::User;
 use skiff_object::kind::SERVICE;
@@ -54,7 +54,6 @@ pub struct ControllerManager {
     pub volume_backups: Option<(Arc<Repositories>, VolumeBackupConfig)>,
     pub restic_cache_dir: PathBuf,
     pub has_dns: bool,
-    pub node_grace: Duration,
     /// With `--failover`, which depends on the members.
     pub failover: Option<PeerClient>,
 }
@@ -76,6 +75,7 @@ impl ControllerManager {
                 eviction_rates: config.eviction_rates,
                 terminated_pods_max: config.terminated_pods_max,
                 time_zone: Some(super::time_zone::local()),
+                node_grace: Some(config.failures.node_monitor_grace_period.0),
                 ..Settings::default()
             },
             run_controllers: config.run_controllers,
@@ -88,8 +88,7 @@ impl ControllerManager {
             volume_backups: server.repositories.clone().zip(config.volume_backups.clone()),
             restic_cache_dir: config.data_dir.join("restic-cache"),
             has_dns: config.components.has(&COREDNS),
-            node_grace: config.settings().failures.node_monitor_grace_period.0,
-            failover: config.settings().failures.failover.then(|| server.peer_client.clone()),
+            failover: config.failures.failover.then(|| server.peer_client.clone()),
         }
     }
 
@@ -130,8 +129,8 @@ impl ControllerManager {
             let recorder =
                 EventRecorder::start(scope, client.clone(), self.clock.clone(), "kube-controller-manager", "");
             let failover = self.failover.clone().map(|peers| follow_failover(scope, self.api.store.clone(), peers));
-            let options = Options { node_grace: Some(self.node_grace), failover, ..Options::default() };
-            runtime::start_with(scope, &self.cache, &client, &recorder, self.settings.clone(), &options, CONTROLLERS);
+            let settings = Settings { failover, ..self.settings.clone() };
+            runtime::start(scope, &self.cache, &client, &recorder, settings, CONTROLLERS);
             autoscaler::start(scope, &self.cache, &client, &recorder);
             self.report_allocation_faults(&recorder);
             if self.has_dns {

@@ -33,73 +33,80 @@ mod witness;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-pub use crate::released::commands::config;
 use skiff_base::service::{self, compute};
-use skiff_commands::{certificate, check, help, member, migrate, secrets_encrypt, token, ui, wait};
-use skiff_config::Task;
-use skiff_config::commands::{AlertCommand, FurtherCommand, NodeCommand};
+use skiff_commands::{access, certificate, check, help, member, migrate, secrets_encrypt, token, ui, wait};
+use skiff_config::commands::{AlertCommand, Command, NodeCommand};
+use skiff_config::flags::{AgentFlags, ServerFlags};
 use skiff_status::Process;
 
 /// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
     let args: Vec<OsString> = args.into_iter().collect();
     skiff_config::service::find_with(skiff_host::ServerService::command);
-    if let Some(command) = skiff_config::parse_further(&args)? {
-        return small_runtime()?.block_on(run_further(command)).map(|()| ExitCode::SUCCESS);
-    }
-    let mut task = skiff_config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
+    let command = skiff_config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
 
-    match &task {
-        Task::Server(config) => skiff_host::note_older_files(&config.data_dir)?,
-        Task::Agent(config) => skiff_host::note_older_files(&config.data_dir)?,
-        _ => (),
-    }
-    if let Task::Server(server) = &task
-        && !server.witness
-        && skiff_config::ranges::fit_new_cluster(server)?
-    {
-        task = skiff_config::parse(args)?;
-    }
-
-    let done = match task {
-        Task::Server(config) if config.witness => {
-            Process::of_server(&config).record(|| small_runtime()?.block_on(until_lost(witness::run(*config))))
-        }
-        Task::Server(config) => match &config.reset {
-            Some(reset) => run_node(skiff_recovery::reset(&config, reset)),
-            None => Process::of_server(&config).record(|| run_node(until_lost(server::run(*config)))),
+    let done = match command {
+        Command::Server(flags) => run_server(*flags, args),
+        Command::Agent(flags) => run_agent(*flags),
+        Command::Status(flags) => return small_runtime()?.block_on(skiff_status::run(flags)),
+        Command::Host(command) => return Ok(skiff_host::run(command)),
+        Command::Version(flags) => help::print_version(flags.output),
+        Command::Completion { shell } => help::print_completion(shell),
+        Command::Check(flags) => small_runtime()?.block_on(check::run(flags)),
+        Command::Token(flags) => match flags.command {
+            Some(command) => runtime()?.block_on(token::run(command)),
+            None => token::print(&flags.dir.data_dir),
         },
-        Task::Agent(config) => Process::of_agent(&config).record(|| run_node(disowned::run_agent(*config))),
-        Task::Status(flags) => return small_runtime()?.block_on(skiff_status::run(flags)),
-        Task::Host(command) => return Ok(skiff_host::run(command)),
-        Task::Version(output) => help::print_version(output),
-        Task::Completion(shell) => help::print_completion(shell),
-        Task::PrintToken { data_dir } => token::print(&data_dir),
-        Task::Check(flags) => small_runtime()?.block_on(check::run(flags)),
-        Task::Token(command) => runtime()?.block_on(token::run(command)),
-        Task::Snapshot(command) => runtime()?.block_on(skiff_recovery::run(command)),
-        Task::Volume(command) => small_runtime()?.block_on(skiff_volume_commands::run(command)),
-        Task::Restore(flags) => runtime()?.block_on(skiff_volume_commands::site::run(*flags)),
-        Task::SecretsEncrypt(command) => runtime()?.block_on(secrets_encrypt::run(command)),
-        Task::Certificate(command) => small_runtime()?.block_on(certificate::run(command)),
-        Task::Migrate(flags) => small_runtime()?.block_on(migrate::run(*flags)),
-        Task::Member(command) => runtime()?.block_on(member::run(command)),
-        Task::Ui { kubeconfig, prints_url } => small_runtime()?.block_on(ui::open(kubeconfig.as_deref(), prints_url)),
-        Task::Wait { kubeconfig, limit } => runtime()?.block_on(wait::run(&kubeconfig, limit)),
+        Command::Snapshot(command) => runtime()?.block_on(skiff_recovery::run(command)),
+        Command::Volume(command) => small_runtime()?.block_on(skiff_volume_commands::run(command)),
+        Command::Restore(flags) => runtime()?.block_on(skiff_volume_commands::site::run(*flags)),
+        Command::SecretsEncrypt(command) => runtime()?.block_on(secrets_encrypt::run(command)),
+        Command::Certificate(command) => small_runtime()?.block_on(certificate::run(command)),
+        Command::Migrate(flags) => small_runtime()?.block_on(migrate::run(*flags)),
+        Command::Member(command) => runtime()?.block_on(member::run(command)),
+        Command::Ui(flags) => small_runtime()?.block_on(ui::open(flags.kubeconfig.as_deref(), flags.print_url)),
+        Command::Wait(flags) => {
+            runtime()?.block_on(wait::run(&flags.kubeconfig, Duration::from_secs(flags.timeout_secs)))
+        }
+        Command::Node(NodeCommand::Remove(flags)) => {
+            small_runtime()?.block_on(skiff_volume_commands::lost_node::remove(flags))
+        }
+        Command::Alert(AlertCommand::Test(flag)) => {
+            small_runtime()?.block_on(skiff_status::test_alerts(&flag.kubeconfig))
+        }
+        Command::Access(command) => small_runtime()?.block_on(access::run(command)),
     };
     done.map(|()| ExitCode::SUCCESS)
 }
 
-async fn run_further(command: FurtherCommand) -> Result<()> {
-    match command {
-        FurtherCommand::Node(NodeCommand::Remove(flags)) => skiff_volume_commands::lost_node::remove(flags).await,
-        FurtherCommand::Alert(AlertCommand::Test(flag)) => skiff_status::test_alerts(&flag.kubeconfig).await,
-        FurtherCommand::Access(command) => skiff_commands::access::run(command).await,
+fn run_server(flags: ServerFlags, args: Vec<OsString>) -> Result<()> {
+    let mut config = flags.read()?;
+    skiff_host::note_older_files(&config.data_dir)?;
+    if config.witness {
+        return Process::of_server(&config).record(|| small_runtime()?.block_on(until_lost(witness::run(config))));
     }
+
+    // The ranges that it has chosen are now in a file of settings.
+    if skiff_config::ranges::fit_new_cluster(&config)?
+        && let Command::Server(flags) = skiff_config::parse(args)?
+    {
+        config = flags.read()?;
+    }
+    match &config.reset {
+        Some(reset) => run_node(skiff_recovery::reset(&config, reset)),
+        None => Process::of_server(&config).record(|| run_node(until_lost(server::run(config)))),
+    }
+}
+
+fn run_agent(flags: AgentFlags) -> Result<()> {
+    let config = flags.read()?;
+    skiff_host::note_older_files(&config.data_dir)?;
+    Process::of_agent(&config).record(|| run_node(disowned::run_agent(config)))
 }
 
 fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {
@@ -113,7 +120,7 @@ fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {
     let runtime = runtime()?;
     let result = runtime.block_on(node);
     // A thread on a dead mount never returns, and one that copies a volume may take hours.
-    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
 

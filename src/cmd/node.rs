@@ -24,6 +24,7 @@ use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_cri::paths::Paths;
 use skiff_kubelet::config::{Config, ServingTls, Taint};
+use skiff_kubelet::missing_directories::MissingDirectories;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
@@ -90,7 +91,7 @@ pub fn adopt_children(data_dir: &Path, node: &NodeConfig, log: &LogSettings) -> 
         dir: Paths::of(data_dir).run.join("children"),
         log_level: log.level.to_string(),
         log_format: log.format.to_string(),
-        memory_bytes: node.settings().containment.child_memory_bytes(),
+        memory_bytes: node.containment.child_memory_bytes(),
         parent_port: node.kubelet_port,
     })
 }
@@ -115,7 +116,7 @@ impl Setup {
         let (served_ports, ingress_ports) = watch::channel(None);
         let failed_ports = if self.components.has(&TRAEFIK) {
             let ingress = self.ingress(client.clone(), recorder.clone());
-            Some(ingress.start(scope, &self.children, Some(problems.clone()), served_ports))
+            Some(ingress.start(scope, &self.children, problems.clone(), served_ports))
         } else {
             self.children.end(&skiff_ingress::process::KIND);
             None
@@ -126,33 +127,35 @@ impl Setup {
         if self.components.has(&UPGRADE_CONTROLLER) {
             self.upgrader(client.clone()).start(scope);
         }
-        self.failover(client.clone(), problems.clone()).start(scope);
-        self.health(client.clone(), problems.clone(), failed_ports).start(scope);
-        let proxy_events = Some(recorder.reporting_as("kube-proxy"));
+        let gate = self.failover(client.clone(), problems.clone()).start(scope);
+        let missing_directories = MissingDirectories::default();
+        self.health(client.clone(), problems.clone(), missing_directories.clone(), failed_ports).start(scope);
+        let proxy_events = recorder.reporting_as("kube-proxy");
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
-        let shutdown = skiff_kubelet::start(
-            scope,
-            self.kubelet(problems),
+        let shared = skiff_kubelet::Shared {
             client,
-            self.cache.clone(),
-            self.clock.clone(),
-            network_failure,
-            Some(self.backup_gateway.clone()),
-        );
+            cache: self.cache.clone(),
+            clock: self.clock.clone(),
+            network: network_failure,
+            gateway: self.backup_gateway.clone(),
+            gate,
+            missing_directories,
+        };
+        let shutdown = skiff_kubelet::start(scope, self.kubelet(problems), shared);
         let proxies = plan.proxies(&self.ips.borrow());
-        proxy::start_with_relay(
+        proxy::start(
             scope,
             self.cache.clone(),
             proxies,
             plan.nftables.clone(),
             self.api_relay.clone(),
             proxy_events,
-            Some(plan.problems.clone()),
+            plan.problems.clone(),
         );
         if self.holds_addresses {
             let name = self.node.name.clone();
-            skiff_network::lb::services::start_unless_removed(scope, self.cache.clone(), name, self.is_removed.clone());
+            skiff_network::lb::services::start(scope, self.cache.clone(), name, self.is_removed.clone());
         }
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {
@@ -179,7 +182,7 @@ impl Setup {
                 ingress_proxy_name: skiff_ingress::node::PROXY_NAME,
                 api_relay: self.api_relay,
             };
-            policy::start_with_services(scope, self.policies, config, plan.nftables.clone(), services);
+            policy::start(scope, self.policies, config, plan.nftables.clone(), services);
         } else {
             policy::withdraw(scope, plan.policy_table.clone());
         }
@@ -211,7 +214,7 @@ impl Setup {
             node: self.node.name.clone(),
             data_dir: self.data_dir.clone(),
             kubelet_dir: self.node.kubelet_root_dir.clone(),
-            device: self.node.settings().failures.watchdog_device.clone(),
+            device: self.node.failures.watchdog_device.clone(),
             cache: self.cache.clone(),
             client,
             problems,
@@ -222,6 +225,7 @@ impl Setup {
         &self,
         client: Client,
         problems: Problems,
+        missing_directories: MissingDirectories,
         failed_ports: Option<watch::Receiver<skiff_ingress::node::FailedPorts>>,
     ) -> skiff_status::NodeHealth {
         skiff_status::NodeHealth {
@@ -229,6 +233,7 @@ impl Setup {
             cache: self.cache.clone(),
             client,
             problems,
+            missing_directories,
             failed_ports,
         }
     }
@@ -424,8 +429,8 @@ impl NetworkPlan {
                 problems: self.problems.clone(),
             };
             firewall.start(&of_cidrs, self.nftables.clone());
-            let problems = Some(self.problems.clone());
-            overlay::start_reporting(&of_cidrs, api.clone(), self.overlay.clone(), pods.clone(), ips.clone(), problems);
+            let problems = self.problems.clone();
+            overlay::start(&of_cidrs, api.clone(), self.overlay.clone(), pods.clone(), ips.clone(), problems);
             tokio::select! {
                 () = self.until_lost(&api.cache, pods.cidrs()) => (),
                 () = Self::sweep_strays(&pods, kubelet) => (),

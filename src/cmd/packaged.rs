@@ -12,7 +12,7 @@ use skiff_config::components::{
 };
 use skiff_controllers::addons::definitions::Definitions;
 use skiff_controllers::helm;
-use skiff_controllers::runtime::{self, Options, Settings};
+use skiff_controllers::runtime::{self, Settings};
 use skiff_ingress as ingress;
 use skiff_ingress::controller::{Certificates, LoadBalancer, Neighbours};
 use skiff_object::User;
@@ -97,9 +97,8 @@ impl PackagedControllers {
             skiff_acme::start(scope, cache, client, recorder, settings.clone());
         }
         if self.components.has(&UPGRADE_CONTROLLER) {
-            let servers = Some(server_liveness::follow(scope, cache.clone(), self.peer_client.clone()));
-            let options = Options { servers, ..Options::default() };
-            upgrade::start_with(scope, cache, client, recorder, self.upgrade_command.clone(), &options);
+            let servers = server_liveness::follow(scope, cache.clone(), self.peer_client.clone());
+            upgrade::start(scope, cache, client, recorder, self.upgrade_command.clone(), servers);
         }
         if self.components.has(&HELM_CONTROLLER) {
             let settings = Settings { helm: self.helm.clone(), ..Settings::default() };

@@ -12,7 +12,7 @@ use super::servers;
 fn the_version_is_printed_as_text_and_json() {
     assert_eq!(Server::skiff(&["version"]), Server::skiff(&["--version"]));
     let json: serde_json::Value = serde_json::from_str(&Server::skiff(&["version", "-o", "json"]).1).unwrap();
-    assert_eq!(json["version"], skiff::VERSION);
+    assert_eq!(json["version"], skiff_base::version::VERSION);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use skiff::base::rand::SystemRand;
+use skiff_base::rand::SystemRand;
 
 use super::writer::{self, Seen};
 

@@ -7,23 +7,28 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use skiff::base::rand::SystemRand;
-use skiff::controllers::CONTROLLERS;
-use skiff::controllers::runtime::{Plan, Settings};
-use skiff::kubelet::cgroups::amounts;
-use skiff::kubelet::pods::make::{container, sandbox};
-use skiff::kubelet::pods::plan::{self, Ending, Memory};
-use skiff::kubelet::pods::seen::{Exit, Instance, Sandbox, Seen, State};
-use skiff::kubelet::pods::{admit, allocate, status};
-use skiff::kubelet::{config::Paths, spec};
-use skiff::scheduler::{cluster::Cluster, config::Profile, cycle, info::PodInfo, preempt};
 use skiff_apiserver::testing::{NOW, World, world};
+use skiff_base::rand::SystemRand;
 use skiff_client::Snapshot;
+use skiff_controllers::CONTROLLERS;
+use skiff_controllers::runtime::{Plan, Settings};
+use skiff_cri::paths::Paths;
+use skiff_kubelet::cgroups::amounts;
+use skiff_kubelet::pods::make::{container, sandbox};
+use skiff_kubelet::pods::plan;
+use skiff_kubelet::pods::plan::{Ending, Memory};
+use skiff_kubelet::pods::seen::{Exit, Instance, Sandbox, Seen, State};
+use skiff_kubelet::pods::{admit, allocate, status};
 use skiff_object::codec::yaml;
 use skiff_object::schema::{Schema, Shape, builtin};
 use skiff_object::tree::json;
 use skiff_object::view::Pod;
 use skiff_object::{Kind, Object, Revision, Timestamp, Tree, TreePath};
+use skiff_pod::spec;
+use skiff_scheduler::cluster::Cluster;
+use skiff_scheduler::config::Profile;
+use skiff_scheduler::info::PodInfo;
+use skiff_scheduler::{cycle, preempt};
 
 const CLUSTER: &[u8] = include_bytes!("extremes.yaml");
 const ROUNDS: usize = 2;
@@ -185,7 +190,7 @@ fn run_components(trees: &[Tree]) {
     let cluster = Cluster::of(&snap);
     let profile = Profile::default();
     for pod in snap.list::<Pod>("") {
-        run_kubelet(&spec::Pod::parse(&pod.object().bytes()).expect("the kubelet reads every valid pod"), now);
+        run_kubelet(&spec::NodePod::parse(&pod.object().bytes()).expect("the kubelet reads every valid pod"), now);
         let info = PodInfo::new(pod);
         if let cycle::Decision::Refused(diagnosis) = cycle::schedule(&cluster, &profile, &info, &mut 0, 0) {
             let _ = preempt::candidates(&cluster, &profile, &info, &diagnosis).and_then(preempt::cheapest);
@@ -194,7 +199,7 @@ fn run_components(trees: &[Tree]) {
 }
 
 /// What the kubelet computes to start the pod, and for it while it runs, after a failure, and when it ends.
-fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
+fn run_kubelet(pod: &spec::NodePod, now: Timestamp) {
     let paths = Paths::of("/unused".as_ref());
     let features = Default::default();
     admit::requests_of(&[pod, pod]);
@@ -250,7 +255,7 @@ fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
     }
 }
 
-fn seen(pod: &spec::Pod, state: State, now: Timestamp) -> Seen {
+fn seen(pod: &spec::NodePod, state: State, now: Timestamp) -> Seen {
     let instance = |container: &spec::Container| Instance {
         id: container.name.clone(),
         name: container.name.clone(),

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::servers::{PORTS, Server, config_map, ports, until};
-use skiff::object::kind::CONFIG_MAP;
 use skiff_harness::wait::Wait;
+use skiff_object::kind::CONFIG_MAP;
 
 /// Starts a server that is expected to fail. Returns its log.
 fn refusal(root: &Path, number: u16, arguments: &[String]) -> String {

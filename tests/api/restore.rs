@@ -128,7 +128,7 @@ async fn a_server_does_not_start_until_a_restore_that_was_cut_off_is_repeated() 
 
     // A directory in place of this file fails the restore near its end.
     let obstacle = server.path("server/db/single");
-    skiff::base::fs::private_dir(&obstacle).expect("a directory");
+    skiff_base::fs::private_dir(&obstacle).expect("a directory");
     refused(&server, &[&snapshot, "--token=sesame"]);
     std::fs::remove_dir(&obstacle).expect("a directory");
     assert!(server.fails().contains("run the restore again"));

@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use skiff::client::{Backend, Client};
-use skiff::object::kind::CONFIG_MAP;
-use skiff::object::tree::json;
-use skiff::object::{Event, Options, Tree};
+use skiff_client::{Backend, Client};
 use skiff_harness::binary;
 use skiff_harness::server::Instance;
 pub use skiff_harness::wait::until;
+use skiff_object::kind::CONFIG_MAP;
+use skiff_object::tree::json;
+use skiff_object::{Event, Options, Tree};
 
 use crate::watch;
 

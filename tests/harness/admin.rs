@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine as _;
-use skiff::client::remote::{Endpoint, RemoteBackend, read};
-use skiff::object::Tree;
-use skiff::security::{Identity, tls};
+use skiff_client::remote::{Endpoint, RemoteBackend, read};
+use skiff_object::Tree;
+use skiff_security::{Identity, tls};
 
 pub const ADMIN: &str = "system:admin";
 const ANSWER_MAX: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! ConfigMap watches on a server process.
 
-use skiff::object::{Call, Options, Target, User, Verb};
+use skiff_object::{Call, Options, Target, User, Verb};
 
 use super::admin::ADMIN;
 

@@ -8,9 +8,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command as Process, Stdio};
 
-use skiff::base::service::Scope;
-use skiff::object::Key;
-use skiff::store::{Action, Command, Expect, KeyRange, LogLimits, Options, Outcome, Payload, RingLimits, Store, Write};
+use skiff_base::service::Scope;
+use skiff_object::Key;
+use skiff_store::{Action, Command, Expect, KeyRange, LogLimits, Options, Outcome, Payload, RingLimits, Store, Write};
 
 const DIR: &str = "SKIFF_CRASH_DIR";
 const WRITERS: u64 = 8;

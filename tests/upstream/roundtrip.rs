@@ -4,11 +4,12 @@
 
 use std::path::PathBuf;
 
-use skiff::object::Tree;
-use skiff::object::codec::protobuf::{self, Envelope};
-use skiff::object::codec::{json, yaml};
-use skiff::object::schema::table::{TABLE, parse};
-use skiff::object::schema::{Schema, Types, decode, fill};
+use skiff_object::Tree;
+use skiff_object::codec::protobuf;
+use skiff_object::codec::protobuf::Envelope;
+use skiff_object::codec::{json, yaml};
+use skiff_object::schema::table::{TABLE, parse};
+use skiff_object::schema::{Schema, Types, decode, fill};
 
 /// Types that are no longer served, but still in the reference data.
 const LEGACY: &str = include_str!("../../tools/schemagen/legacy-table.txt");
@@ -131,6 +132,6 @@ fn reference_objects_round_trip_as_protobuf() {
 
 #[test]
 fn floats_keep_their_last_digit() {
-    let tree: skiff::object::tree::Tree = serde_json::from_str("90.28571428571429").unwrap();
+    let tree: skiff_object::tree::Tree = serde_json::from_str("90.28571428571429").unwrap();
     assert_eq!(serde_json::to_string(&tree).unwrap(), "90.28571428571429");
 }

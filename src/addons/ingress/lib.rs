@@ -46,16 +46,3 @@ pub const ACME_CHALLENGES: &str = "skiff-acme-challenges";
 pub const ACME_CHALLENGES_NAMESPACE: &str = "kube-system";
 /// Source of events, and field manager.
 pub const COMPONENT: &str = "skiff-ingress";
-
-/// Keeps items only with the feature `testing`, which the root library cannot test with `cfg`.
-#[cfg(feature = "testing")]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => { $($item)* };
-}
-
-#[cfg(not(feature = "testing"))]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => {};
-}

@@ -78,7 +78,7 @@ impl Setup {
         self,
         scope: &Scope,
         children: &Arc<Children>,
-        problems: Option<Problems>,
+        problems: Problems,
         ports: Ports,
     ) -> watch::Receiver<FailedPorts> {
         let (desired, receiver) = watch::channel(None);

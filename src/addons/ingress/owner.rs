@@ -57,7 +57,7 @@ pub struct ProxyOwner {
     pub port_users: ArcSwap<BTreeMap<u16, Source>>,
     pub recorder: EventRecorder,
     pub desired: watch::Receiver<Option<Desired>>,
-    pub problems: Option<Problems>,
+    pub problems: Problems,
     pub failed_ports: watch::Sender<FailedPorts>,
 }
 
@@ -94,18 +94,15 @@ impl Owner for ProxyOwner {
             failed.retain(|port, at| users.contains_key(port) && at.elapsed() < FAILURE_LIFETIME);
         });
 
-        let Some(problems) = &self.problems else { return };
         let failed = self.failed_ports.borrow().clone();
         let ports: Vec<String> = failed.keys().copied().take(PORTS_NAMED_MAX).map(cannot_listen_on).collect();
         let message = format!("{} `ss -lntp` shows what has it: {ADVICE}", ports.join(" "));
-        problems.set(UNUSABLE_PORT, (!ports.is_empty()).then_some(message));
+        self.problems.set(UNUSABLE_PORT, (!ports.is_empty()).then_some(message));
     }
 
     fn listens_everywhere(&self) {
         self.failed_ports.send_replace(FailedPorts::new());
-        if let Some(problems) = &self.problems {
-            problems.set(UNUSABLE_PORT, None);
-        }
+        self.problems.set(UNUSABLE_PORT, None);
     }
 
     fn reported(&self, message: &[u8]) {

@@ -18,26 +18,23 @@ pub use node::NodeUpgrader;
 
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
-use skiff_controllers::runtime::{self, Options, Settings};
+use skiff_controllers::runtime::{self, Servers, Settings};
 use skiff_object::{Kind, User};
+use tokio::sync::watch;
 
 pub static PLAN: Kind = Kind::fixed("upgrade.cattle.io", "v1", "Plan", "plans", true);
 
 /// Starts the parts that run on the leader. `command` resolves channels.
-pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder, command: UpgradeCommand) {
-    start_with(scope, cache, client, recorder, command, &Options::default());
-}
-
-/// Works as [`start`] does, but `options` tell which servers are up. Otherwise only their Nodes do.
-pub fn start_with(
+pub fn start(
     scope: &Scope,
     cache: &Arc<Cache>,
     client: &Client,
     recorder: &EventRecorder,
     command: UpgradeCommand,
-    options: &Options,
+    servers: watch::Receiver<Servers>,
 ) {
-    runtime::start_with(scope, cache, client, recorder, Settings::default(), options, &[&controller::CONTROLLER]);
+    let settings = Settings { servers: Some(servers), ..Settings::default() };
+    runtime::start(scope, cache, client, recorder, settings, &[&controller::CONTROLLER]);
     let client = client.acting_as(User::named(controller::CONTROLLER.name, &["system:authenticated"]));
     let cache = cache.clone();
     scope.supervise("upgrade channels", move || channel::run(cache.clone(), client.clone(), command.clone()));

@@ -135,7 +135,7 @@ pub fn remember(scope: &Scope, node: &NodeConfig, dir: &Path) {
     }
     let keeper = Keeper {
         iface: node.iface.clone(),
-        hints: Hints { dir: Some(dir.to_owned()), ..node.settings().address_hints.clone() },
+        hints: Hints { dir: Some(dir.to_owned()), ..node.address_hints.clone() },
         dir: dir.to_owned(),
         changes: monitor::start(scope),
         current: node.ips.clone(),
@@ -236,7 +236,7 @@ pub fn follow_with(
     }
     let follower = Follower {
         iface: node.iface.clone(),
-        hints: node.settings().address_hints.clone(),
+        hints: node.address_hints.clone(),
         cluster_cidrs: cluster_cidrs.to_vec(),
         changes: monitor::start(scope),
         on_loss: Box::new(on_loss),

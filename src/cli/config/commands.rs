@@ -1,16 +1,73 @@
-//! The home of new subcommands. The enums `Command` and `Task` are released, and take no new variant.
+//! The subcommands, and the flags of those that have only a few.
 
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use crate::flags::Cli;
+use crate::flags::{
+    AgentFlags, EncryptCommand, MemberCommand, ServerFlags, SnapshotCommand, TokensFlags, UiFlags, WaitFlags,
+};
 use crate::local;
 use crate::values::{DnsName, DurationValue};
 use crate::volume::YesFlag;
 
+/// Kubernetes in one binary
+#[derive(Debug, Parser)]
+#[command(name = "skiff", version = skiff_base::version::VERSION, subcommand_required = true, arg_required_else_help = true)]
+#[command(after_help = crate::help::OVERVIEW)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: Command,
+}
+
 #[derive(Debug, Subcommand)]
-pub enum FurtherCommand {
+#[allow(clippy::large_enum_variant, reason = "one value per process")]
+pub enum Command {
+    /// Run a server: the control plane and a node
+    #[command(after_help = crate::help::SERVER.examples)]
+    Server(Box<ServerFlags>),
+    /// Run an agent: a node that joins a cluster
+    #[command(after_help = crate::help::AGENT.examples)]
+    Agent(Box<AgentFlags>),
+    /// Show the state of this machine and its cluster, and each problem with its remedy
+    Status(crate::status::StatusFlags),
+    /// Print the token for joining servers and agents, and manage bootstrap tokens
+    Token(TokensFlags),
+    /// Open the dashboard in a browser
+    Ui(UiFlags),
+    /// Check the configuration and the machine before an installation or upgrade
+    Check(crate::check::CheckFlags),
+    /// Wait until a node is Ready
+    Wait(WaitFlags),
+    /// Manage encryption at rest
+    #[command(subcommand)]
+    SecretsEncrypt(EncryptCommand),
+    /// List and rotate certificates and certificate authorities
+    #[command(subcommand)]
+    Certificate(crate::certificate::CertificateCommand),
+    /// Import a k3s, kubeadm or k0s cluster into a new data directory
+    Migrate(Box<crate::migrate::MigrateFlags>),
+    /// Manage the servers of the cluster
+    #[command(subcommand)]
+    Member(MemberCommand),
+    /// Manage snapshots of the cluster state
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// List, back up, restore and move local volumes
+    #[command(subcommand)]
+    Volume(crate::volume::VolumeCommand),
+    /// Bring a lost cluster back on this machine, with the data of its volumes
+    Restore(Box<crate::site::SiteFlags>),
+    #[command(flatten)]
+    Host(crate::host::HostCommand),
+    /// Print the completion script for a shell
+    #[command(after_help = crate::help::COMPLETION)]
+    Completion {
+        /// Shell that reads the script
+        shell: crate::help::Shell,
+    },
+    /// Print the version
+    Version(crate::status::VersionFlags),
     /// Manage the machines of the cluster
     #[command(subcommand)]
     Node(NodeCommand),
@@ -94,5 +151,5 @@ pub struct KubeconfigFlag {
 
 /// All subcommands with all their flags.
 pub(crate) fn all() -> clap::Command {
-    local::with_config_flag(FurtherCommand::augment_subcommands(Cli::command()))
+    local::with_config_flag(Cli::command())
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow};
 use clap::{Arg, Command, CommandFactory};
 
-use super::flags::Cli;
+use super::commands::Cli;
 use super::k3s;
 use skiff_base::text;
 use skiff_object::codec::yaml::located::{Node, Problem, Value};
@@ -34,6 +34,7 @@ pub(crate) struct Files {
 }
 
 /// Where a file sets a flag to a value.
+#[derive(Debug)]
 pub(crate) struct Origin {
     pub flag: String,
     pub value: String,

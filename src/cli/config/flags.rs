@@ -1,13 +1,13 @@
-//! The subcommands and their flags: help, environment variable, default and syntax.
+//! The flags of the subcommands: help, environment variable, default and syntax.
 //!
 //! Names and defaults are those of k3s or kube-apiserver where they have the flag. Configuration files use the same
 //! names (see `file`). The flags for audit, authentication, authorization and snapshots are in the files that validate
-//! them. The structs here are released: a new flag of `server` or `agent` goes into `settings`.
+//! them.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Subcommand};
 use ipnet::IpNet;
 
 use super::EncryptionConfig;
@@ -20,65 +20,6 @@ use crate::components;
 use skiff_base::telemetry::{LogFormat, LogLevel};
 use skiff_network::proxy::model::NodePortAddress;
 use skiff_settings::Backend;
-
-/// Kubernetes in one binary
-#[derive(Debug, Parser)]
-#[command(name = "skiff", version = skiff_base::version::VERSION, subcommand_required = true, arg_required_else_help = true)]
-#[command(after_help = crate::help::OVERVIEW)]
-pub struct Cli {
-    #[command(subcommand)]
-    pub command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-#[allow(clippy::large_enum_variant, reason = "one value per process")]
-pub enum Command {
-    /// Run a server: the control plane and a node
-    #[command(after_help = crate::help::SERVER.examples)]
-    Server(Box<ServerFlags>),
-    /// Run an agent: a node that joins a cluster
-    #[command(after_help = crate::help::AGENT.examples)]
-    Agent(Box<AgentFlags>),
-    /// Show the state of this machine and its cluster, and each problem with its remedy
-    Status(crate::status::StatusFlags),
-    /// Print the token for joining servers and agents, and manage bootstrap tokens
-    Token(TokensFlags),
-    /// Open the dashboard in a browser
-    Ui(UiFlags),
-    /// Check the configuration and the machine before an installation or upgrade
-    Check(crate::check::CheckFlags),
-    /// Wait until a node is Ready
-    Wait(WaitFlags),
-    /// Manage encryption at rest
-    #[command(subcommand)]
-    SecretsEncrypt(EncryptCommand),
-    /// List and rotate certificates and certificate authorities
-    #[command(subcommand)]
-    Certificate(crate::certificate::CertificateCommand),
-    /// Import a k3s, kubeadm or k0s cluster into a new data directory
-    Migrate(Box<crate::migrate::MigrateFlags>),
-    /// Manage the servers of the cluster
-    #[command(subcommand)]
-    Member(MemberCommand),
-    /// Manage snapshots of the cluster state
-    #[command(subcommand)]
-    Snapshot(SnapshotCommand),
-    /// List, back up, restore and move local volumes
-    #[command(subcommand)]
-    Volume(crate::volume::VolumeCommand),
-    /// Bring a lost cluster back on this machine, with the data of its volumes
-    Restore(Box<crate::site::SiteFlags>),
-    #[command(flatten)]
-    Host(crate::host::HostCommand),
-    /// Print the completion script for a shell
-    #[command(after_help = crate::help::COMPLETION)]
-    Completion {
-        /// Shell that reads the script
-        shell: crate::help::Shell,
-    },
-    /// Print the version
-    Version(crate::status::VersionFlags),
-}
 
 #[derive(Debug, Args)]
 pub struct ServerFlags {
@@ -97,7 +38,11 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub mask_sizes: super::node_lifecycle::MaskSizeFlags,
     #[command(flatten)]
-    pub load_balancer: super::settings::ControlPlaneSettings,
+    pub load_balancer: super::load_balancer::LoadBalancerFlags,
+    #[command(flatten)]
+    pub alerts: super::alerts::AlertFlags,
+    #[command(flatten)]
+    pub failures: super::failures::FailureFlags,
     #[command(flatten)]
     pub eviction_rates: super::node_lifecycle::EvictionRateFlags,
     #[command(flatten)]
@@ -124,6 +69,8 @@ pub struct ServerFlags {
     pub acme: super::acme::AcmeFlags,
     #[command(flatten)]
     pub node: NodeFlags,
+    #[arg(skip)]
+    pub(crate) sources: super::Sources,
 }
 
 #[derive(Debug, Args)]
@@ -136,6 +83,8 @@ pub struct AgentFlags {
     pub node: NodeFlags,
     #[command(flatten)]
     pub offline: super::offline::OfflineFlags,
+    #[arg(skip)]
+    pub(crate) sources: super::Sources,
 }
 
 #[derive(Debug, Args)]
@@ -724,7 +673,9 @@ pub struct NodeFlags {
     #[command(flatten)]
     pub container_logs: super::container_logs::ContainerLogFlags,
     #[command(flatten)]
-    pub containment: super::settings::NodeSettings,
+    pub containment: super::containment::ContainmentFlags,
+    #[command(flatten)]
+    pub failures: super::failures::NodeFailureFlags,
 }
 
 #[derive(Debug, Args)]

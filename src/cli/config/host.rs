@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use clap::{Args, CommandFactory, Subcommand};
 
-use super::flags::Cli;
+use super::commands::Cli;
 use super::merge::boolean;
 use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, local};
 use skiff_settings::Backend;
@@ -166,7 +166,7 @@ pub fn flag_value<'a>(flags: &'a [String], long: &str, short: char) -> Option<&'
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Task;
+    use crate::commands::Command;
 
     #[test]
     fn the_installer_finds_the_files_where_the_server_keeps_them() {
@@ -186,7 +186,8 @@ mod tests {
             let flags: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
 
             let args = ["skiff", "server"].into_iter().chain(flags.iter().map(String::as_str)).map(Into::into);
-            let Task::Server(server) = crate::parse(args).unwrap() else { panic!("{line}") };
+            let Command::Server(server) = crate::parse(args).unwrap() else { panic!("{line}") };
+            let server = server.read().unwrap();
             let found = Locations::of(&flags, &BTreeMap::new()).unwrap();
             assert_eq!(found.data_dir.as_os_str(), server.data_dir.as_os_str(), "{config} {line}");
             assert_eq!(found.kubeconfig, server.kubeconfig, "{config} {line}");

@@ -38,7 +38,6 @@ mod resources;
 pub mod restored;
 mod scheduler;
 pub mod service;
-pub mod settings;
 pub mod site;
 pub mod snapshots;
 pub mod status;
@@ -60,9 +59,8 @@ use crate::components::Components;
 pub use audit::{AuditConfig, WebhookConfig};
 pub use authn::{AuthenticationConfig, AuthenticationReader, TokenConfig};
 pub use authz::{AuthorizationConfig, TokenWebhookConfig, check_file};
-use flags::{
-    AgentFlags, Cli, Command, CommonFlags, DatastoreFlags, ListenerFlags, NodeFlags, RequestFlags, ServerFlags,
-};
+use commands::{Cli, Command};
+use flags::{AgentFlags, CommonFlags, DatastoreFlags, ListenerFlags, NodeFlags, RequestFlags, ServerFlags};
 use skiff_apiserver::admission::node_restriction;
 use skiff_apiserver::settings::Limits;
 use skiff_backup as backup;
@@ -78,28 +76,13 @@ pub const DATA_DIR: &str = "/var/lib/skiff";
 pub const CONFIG_FILE: &str = "/etc/skiff/config.yaml";
 pub const KUBECONFIG_FILE: &str = "/etc/skiff/skiff.yaml";
 
-/// The subcommand to run.
-#[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "one value per process")]
-pub enum Task {
-    Server(Box<ServerConfig>),
-    Agent(Box<AgentConfig>),
-    PrintToken { data_dir: PathBuf },
-    Check(crate::check::CheckFlags),
-    Token(flags::TokenCommand),
-    Ui { kubeconfig: Option<PathBuf>, prints_url: bool },
-    Wait { kubeconfig: PathBuf, limit: std::time::Duration },
-    SecretsEncrypt(flags::EncryptCommand),
-    Certificate(crate::certificate::CertificateCommand),
-    Migrate(Box<crate::migrate::MigrateFlags>),
-    Member(flags::MemberCommand),
-    Snapshot(flags::SnapshotCommand),
-    Volume(volume::VolumeCommand),
-    Restore(Box<site::SiteFlags>),
-    Status(status::StatusFlags),
-    Host(host::HostCommand),
-    Completion(help::Shell),
-    Version(status::Output),
+/// Where the flags of a server or an agent have come from.
+#[derive(Debug, Default)]
+struct Sources {
+    /// The settings that are not defaults, without secrets.
+    given: Vec<String>,
+    warnings: Vec<String>,
+    origins: Vec<file::Origin>,
 }
 
 /// Configuration of `skiff server`.
@@ -113,8 +96,9 @@ pub struct ServerConfig {
     pub advertise_address: IpAddr,
     /// `--advertise-address` is set.
     pub has_fixed_address: bool,
-    /// Also holds every newer setting; read it with [`Self::settings`].
-    pub load_balancer: settings::ControlPlaneSettings,
+    pub load_balancer: load_balancer::LoadBalancerFlags,
+    pub alerts: alerts::AlertFlags,
+    pub failures: failures::FailureFlags,
     pub node_mask_sizes: skiff_controllers::node::ipam::MaskSizes,
     pub eviction_rates: skiff_controllers::node::zones::EvictionRates,
     pub terminated_pods_max: Option<std::num::NonZeroUsize>,
@@ -222,68 +206,51 @@ pub struct NodeConfig {
     pub pause_image: Option<String>,
     pub images: skiff_runtime::images::context::ImageSources,
     pub logging: skiff_kubelet::logs::history::Config,
-    /// Also holds every newer setting; read it with [`Self::settings`].
-    pub containment: settings::NodeSettings,
+    pub containment: containment::ContainmentFlags,
+    pub failures: failures::NodeFailureFlags,
+    address_hints: addresses::Hints,
 }
 
 /// Parses the command line. `--help` and `--version` are returned as errors, which clap prints.
-pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Task> {
-    let mut origins = Vec::new();
-    parse_noting(args.into_iter().collect(), &mut origins).map_err(|error| file::locate(error, &origins))
-}
-
-/// Returns `None` if the subcommand is one for [`parse`].
-pub fn parse_further(args: &[OsString]) -> Result<Option<commands::FurtherCommand>> {
-    if !args
-        .get(1)
-        .and_then(|name| name.to_str())
-        .is_some_and(<commands::FurtherCommand as clap::Subcommand>::has_subcommand)
-    {
-        return Ok(None);
-    }
-    let cli = user::with_defaults(commands::all(), args);
-    let args = local::merge(&cli, args.to_vec())?;
-    Ok(Some(commands::FurtherCommand::from_arg_matches(&cli.try_get_matches_from(args)?)?))
-}
-
-/// Notes in `origins` which values come from files.
-fn parse_noting(args: Vec<OsString>, origins: &mut Vec<file::Origin>) -> Result<Task> {
+pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command> {
+    let args: Vec<OsString> = args.into_iter().collect();
     let mut cli = help::shorten(user::with_defaults(commands::all(), &args), &args);
-    let merge::Merged { args, warnings, origins: found, .. } = merge::merge(&cli, args)?;
-    *origins = found;
+    let merge::Merged { args, warnings, origins, .. } = merge::merge(&cli, args)?;
     let args = local::merge(&cli, args)?;
-    let matches = cli.try_get_matches_from_mut(args)?;
-    let given = || given::settings(&cli, &matches);
+    let matches = cli.try_get_matches_from_mut(args).map_err(|error| file::locate(error.into(), &origins))?;
+    let sources = || Sources { given: given::settings(&cli, &matches), warnings, origins };
 
-    Ok(match Cli::from_arg_matches(&matches)?.command {
-        Command::Server(flags) => Task::Server(Box::new(server(*flags, given(), warnings)?)),
-        Command::Agent(flags) => Task::Agent(Box::new(agent(*flags, given(), warnings)?)),
-        Command::Token(flags::TokensFlags { command: Some(command), .. }) => Task::Token(command),
-        Command::Token(flags) => Task::PrintToken { data_dir: absolute(&flags.dir.data_dir)? },
-        Command::Check(flags) => Task::Check(flags),
-        Command::SecretsEncrypt(command) => Task::SecretsEncrypt(command),
-        Command::Certificate(command) => Task::Certificate(command),
-        Command::Migrate(flags) => Task::Migrate(flags),
-        Command::Member(command) => Task::Member(command),
-        Command::Snapshot(command) => Task::Snapshot(command),
-        Command::Volume(command) => Task::Volume(command),
-        Command::Restore(mut flags) => {
+    let mut command = Cli::from_arg_matches(&matches)?.command;
+    match &mut command {
+        Command::Server(flags) => flags.sources = sources(),
+        Command::Agent(flags) => flags.sources = sources(),
+        Command::Restore(flags) => {
             let file = matches.subcommand().and_then(|(_, inner)| inner.get_one::<PathBuf>("config"));
             flags.config_file = absolute(file.map_or(Path::new(CONFIG_FILE), PathBuf::as_path))?;
-            Task::Restore(flags)
         }
-        Command::Status(flags) => Task::Status(status::StatusFlags { data_dir: absolute(&flags.data_dir)?, ..flags }),
-        Command::Host(command) => Task::Host(command),
-        Command::Completion { shell } => Task::Completion(shell),
-        Command::Version(flags) => Task::Version(flags.output),
-        Command::Ui(flags) => {
-            Task::Ui { kubeconfig: flags.kubeconfig.as_deref().map(absolute).transpose()?, prints_url: flags.print_url }
-        }
-        Command::Wait(flags) => Task::Wait {
-            kubeconfig: absolute(&flags.kubeconfig)?,
-            limit: std::time::Duration::from_secs(flags.timeout_secs),
-        },
-    })
+        Command::Token(flags) => flags.dir.data_dir = absolute(&flags.dir.data_dir)?,
+        Command::Status(flags) => flags.data_dir = absolute(&flags.data_dir)?,
+        Command::Ui(flags) => flags.kubeconfig = flags.kubeconfig.as_deref().map(absolute).transpose()?,
+        Command::Wait(flags) => flags.kubeconfig = absolute(&flags.kubeconfig)?,
+        _ => (),
+    }
+    Ok(command)
+}
+
+impl ServerFlags {
+    /// Checks the flags against each other, and reads the files that they name.
+    pub fn read(mut self) -> Result<ServerConfig> {
+        let Sources { given, warnings, origins } = std::mem::take(&mut self.sources);
+        server(self, given, warnings).map_err(|error| file::locate(error, &origins))
+    }
+}
+
+impl AgentFlags {
+    /// Checks the flags against each other, and reads the files that they name.
+    pub fn read(mut self) -> Result<AgentConfig> {
+        let Sources { given, warnings, origins } = std::mem::take(&mut self.sources);
+        agent(self, given, warnings).map_err(|error| file::locate(error, &origins))
+    }
 }
 
 fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<ServerConfig> {
@@ -321,12 +288,10 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
                 .into(),
         );
     }
-    let settings = &flags.load_balancer;
     let has_node = !flags.components.disable_agent && !flags.cluster.witness;
-    settings.failures.check(has_node.then_some(node.kubelet.heartbeat_interval), &given)?;
-    settings.alerts.read(&node.name)?;
-    let admission =
-        flags.admission.read(&mut warnings)?.with_toleration_seconds(settings.failures.toleration_seconds());
+    flags.failures.check(has_node.then_some(node.kubelet.heartbeat_interval), &given)?;
+    flags.alerts.read(&node.name)?;
+    let admission = flags.admission.read(&mut warnings)?.with_toleration_seconds(flags.failures.toleration_seconds());
     let dns = match net.cluster_dns.as_slice() {
         [] => net.service_cidr.iter().map(|cidr| nth_address(cidr, 10)).collect(),
         given => given.to_vec(),
@@ -366,6 +331,8 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
         advertise_address: flags.listener.advertise_address.unwrap_or(node.ips[0]),
         has_fixed_address: flags.listener.advertise_address.is_some(),
         load_balancer: flags.load_balancer,
+        alerts: flags.alerts,
+        failures: flags.failures,
         node_mask_sizes: flags.mask_sizes.read(&net.cluster_cidr)?,
         eviction_rates: flags.eviction_rates.read(),
         terminated_pods_max: std::num::NonZeroUsize::new(flags.pod_gc.terminated_pod_gc_threshold),
@@ -501,17 +468,17 @@ fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Re
 
 /// `own_dir` is the part of the data directory for this role.
 fn node(
-    mut flags: NodeFlags,
+    flags: NodeFlags,
     own_dir: &Path,
     server: Option<&ServerUrl>,
     given: &[String],
     warnings: &mut Vec<String>,
 ) -> Result<NodeConfig> {
-    flags.containment.address_hints = addresses::Hints::new(own_dir, server);
+    let address_hints = addresses::Hints::new(own_dir, server);
     let mut resources = resources::read(&flags.resources, given, warnings);
     let mut kubelet =
         flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
-    kubelet.heartbeat_interval = flags.containment.failures.heartbeat_interval(kubelet.heartbeat_interval, given)?;
+    kubelet.heartbeat_interval = flags.failures.heartbeat_interval(kubelet.heartbeat_interval, given)?;
     Ok(NodeConfig {
         name: match flags.node_name {
             Some(name) => name.0,
@@ -520,7 +487,7 @@ fn node(
         cloud: flags.cloud.read(&flags.node_ip),
         has_fixed_ips: !flags.node_ip.is_empty(),
         ips: match flags.node_ip.is_empty() {
-            true => node_ips(flags.flannel_iface.as_deref(), &flags.containment.address_hints, own_dir, warnings)?,
+            true => node_ips(flags.flannel_iface.as_deref(), &address_hints, own_dir, warnings)?,
             false => flags.node_ip,
         },
         iface: flags.flannel_iface,
@@ -538,6 +505,8 @@ fn node(
         upgrade_command: skiff_upgrade::UpgradeCommand(flags.upgrade_command),
         logging: flags.container_logs.read()?,
         containment: flags.containment,
+        failures: flags.failures,
+        address_hints,
         images: flags.images.read(flags.container_runtime_endpoint.is_none(), warnings)?,
         runtime_endpoint: flags.container_runtime_endpoint,
         runtime_source: flags.runtime_source.map(|source| source.0),

@@ -3,16 +3,29 @@
 use std::net::IpAddr;
 
 use anyhow::{Result, bail};
+use clap::Args;
 
 use super::ServerConfig;
 use crate::components::SERVICELB;
 use skiff_controllers::load_balancer::Config;
-use skiff_controllers::load_balancer::pools::is_unicast;
+use skiff_controllers::load_balancer::pools::{PoolRange, is_unicast};
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Load balancer")]
+pub struct LoadBalancerFlags {
+    /// Unused addresses of the nodes' network for LoadBalancer Services, as FIRST-LAST or CIDR [default: Services
+    /// use the addresses of the nodes]
+    #[arg(long, value_name = "[NAME=]RANGE", env = "SKIFF_SERVICELB_POOL", value_delimiter = ',')]
+    pub servicelb_pool: Vec<PoolRange>,
+    /// Virtual IP of the API: an unused address of the servers' network, which one healthy server holds
+    #[arg(long, value_name = "IP", env = "SKIFF_CONTROL_PLANE_VIP", value_delimiter = ',')]
+    pub control_plane_vip: Vec<IpAddr>,
+}
 
 impl ServerConfig {
     /// Configuration of the load balancer controller; `None` if it is disabled.
     pub fn servicelb(&self) -> Option<Config> {
-        let flags = self.settings();
+        let flags = &self.load_balancer;
         let is_own = |host: &str| match host.parse::<IpAddr>() {
             Ok(ip) => ip.is_loopback() || self.node.ips.contains(&ip),
             Err(_) => host.eq_ignore_ascii_case("localhost"),
@@ -29,7 +42,7 @@ impl ServerConfig {
 
 /// Checks the flags against the rest of the configuration.
 pub fn check(config: ServerConfig) -> Result<ServerConfig> {
-    let (flags, network, bound) = (config.settings(), &config.network, config.bind_address);
+    let (flags, network, bound) = (&config.load_balancer, &config.network, config.bind_address);
     let pools = flags.servicelb_pool.iter().map(|range| ("--servicelb-pool", range.first, range.last));
     for (flag, first, last) in pools.chain(flags.control_plane_vip.iter().map(|ip| ("--control-plane-vip", *ip, *ip))) {
         let mut internal = network.cluster_cidrs.iter().chain(&network.service_cidrs);

@@ -8,8 +8,8 @@ use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, value_parser};
 
+use super::commands::Cli;
 use super::file::{self, Settings};
-use super::flags::Cli;
 use super::merge::{Merged, alternative, boolean, find_flag};
 use super::service::{self, ServiceCommand};
 use super::user::Defaults;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::CommandFactory;
 
+use super::commands::Cli;
 use super::file::{self, Settings};
-use super::flags::Cli;
 use super::merge::find_flag;
 use super::{ServerConfig, nth_address};
 use skiff_base::fs;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use clap::{Args, CommandFactory, ValueEnum};
 
+use super::commands::Cli;
 use super::file::Settings;
-use super::flags::Cli;
 use super::host::Locations;
 use super::merge::{alternative, boolean};
 use super::values::DnsName;

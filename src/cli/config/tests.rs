@@ -10,11 +10,18 @@ pub fn server_of(args: &str) -> Result<ServerConfig> {
     server_with(args, &file.path().join("c.yaml"))
 }
 
-fn server_with(args: &str, file: &Path) -> Result<ServerConfig> {
+pub(super) fn server_with(args: &str, file: &Path) -> Result<ServerConfig> {
     let config = format!("--config={}", file.display());
     let args = ["skiff", "server", config.as_str()].into_iter().chain(args.split_whitespace());
     match parse(args.map(OsString::from))? {
-        Task::Server(config) => Ok(*config),
+        Command::Server(flags) => flags.read(),
+        other => panic!("{other:?}"),
+    }
+}
+
+pub(super) fn agent_of(line: &str) -> Result<AgentConfig> {
+    match parse(line.split(' ').map(OsString::from))? {
+        Command::Agent(flags) => flags.read(),
         other => panic!("{other:?}"),
     }
 }
@@ -168,7 +175,7 @@ fn only_a_server_may_label_itself_as_the_control_plane() {
     let label = "--node-label node-role.kubernetes.io/control-plane=true,topology.kubernetes.io/zone=a";
     assert!(server_of(label).is_ok());
     let agent = format!("skiff agent -c /dev/null -s https://first {label}");
-    assert!(parse(agent.split(' ').map(OsString::from)).unwrap_err().to_string().contains("control-plane=true"));
+    assert!(agent_of(&agent).unwrap_err().to_string().contains("control-plane=true"));
 }
 
 #[test]

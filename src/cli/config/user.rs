@@ -104,7 +104,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::flags::Cli;
+    use crate::commands::Cli;
 
     #[test]
     fn all_commands_of_a_user_agree_on_the_directory() {

@@ -98,7 +98,7 @@ pub fn monitor_witness(scope: &Scope, config: &ServerConfig, store: Store, peer_
 
 impl Monitor {
     pub fn new(config: &ServerConfig, store: Store) -> Result<Arc<Self>> {
-        let mut settings = config.settings().alerts.read(&config.node.name)?;
+        let mut settings = config.alerts.read(&config.node.name)?;
         // A drill may have the settings of its original, and its signs of life would hide that site's death.
         if skiff_recovery::drill::is_drill(&config.data_dir)? {
             settings = Settings { receiver: None, heartbeat: None, ..settings };

@@ -15,7 +15,7 @@ use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client};
 use skiff_ingress::node::FailedPorts;
-use skiff_kubelet::missing_directories;
+use skiff_kubelet::missing_directories::MissingDirectories;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::{Status, Tree};
@@ -30,6 +30,7 @@ pub struct NodeHealth {
     pub cache: Arc<Cache>,
     pub client: Client,
     pub problems: Problems,
+    pub missing_directories: MissingDirectories,
     /// This is `None` without the built-in ingress. A change comes with one of `problems`.
     pub failed_ports: Option<watch::Receiver<FailedPorts>>,
 }
@@ -41,7 +42,7 @@ impl NodeHealth {
 
     async fn run(&self) {
         let mut changes = self.problems.subscribe();
-        let mut directories = missing_directories::subscribe();
+        let mut directories = self.missing_directories.subscribe();
         loop {
             let published = self.publish().await;
             let pause = published.map_or(RETRY_PAUSE, |()| LOOK_INTERVAL);
@@ -71,7 +72,7 @@ impl NodeHealth {
         }
 
         let closed_ports = self.failed_ports.iter().flat_map(|ports| ports.borrow().clone().into_keys()).collect();
-        let missing = BTreeSet::from_iter(missing_directories::subscribe().borrow().clone());
+        let missing = BTreeSet::from_iter(self.missing_directories.subscribe().borrow().clone());
         let is_healthy = problems.is_empty() && missing.is_empty();
         let missing_directories = missing.into_iter().take(DIRECTORIES_MAX).collect();
         let published =

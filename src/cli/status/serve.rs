@@ -160,7 +160,7 @@ impl StatusServer {
     fn new(config: &ServerConfig, neighbours: Neighbours, monitor: Arc<Monitor>) -> Self {
         Self {
             monitor,
-            has_failover: config.settings().failures.failover,
+            has_failover: config.failures.failover,
             joining: Arc::new(neighbours.joining),
             snapshots: neighbours.snapshots,
             other_routes: neighbours.other_routes,

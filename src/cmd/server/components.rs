@@ -96,7 +96,7 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
     loops.follow_leadership(&scope, api.store.role());
     if config.run_controllers && !server.is_drill {
         let client = client.acting_as(User::service_account("kube-system", "node-controller"));
-        let period = config.settings().failures.node_monitor_period.0;
+        let period = config.failures.node_monitor_period.0;
         MachineMonitor { cache: cache.clone(), client, store: api.store.clone(), period }.start(&scope);
     }
 

@@ -42,16 +42,3 @@ pub mod version;
 pub mod watch;
 pub mod work_queue;
 pub mod writers;
-
-/// Keeps items only with the feature `testing`, which the root library cannot test with `cfg`.
-#[cfg(feature = "testing")]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => { $($item)* };
-}
-
-#[cfg(not(feature = "testing"))]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => {};
-}

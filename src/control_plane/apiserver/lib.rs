@@ -76,16 +76,3 @@ mod recorded_tests;
 pub mod testing;
 #[cfg(test)]
 pub mod tests;
-
-/// Keeps items only with the feature `testing`, which the root library cannot test with `cfg`.
-#[cfg(feature = "testing")]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => { $($item)* };
-}
-
-#[cfg(not(feature = "testing"))]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => {};
-}

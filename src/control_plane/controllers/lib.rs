@@ -103,16 +103,3 @@ pub static CONTROLLERS: &[&Controller] = &[
     &endpoints::legacy::CONTROLLER,
     &endpoints::mirror::CONTROLLER,
 ];
-
-/// Keeps items only with the feature `testing`, which the root library cannot test with `cfg`.
-#[cfg(feature = "testing")]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => { $($item)* };
-}
-
-#[cfg(not(feature = "testing"))]
-#[macro_export]
-macro_rules! if_testing {
-    ($($item:item)*) => {};
-}

@@ -34,6 +34,8 @@ pub struct Context {
     pub pressures: Arc<Pressures>,
     pub pace: super::pods::pace::Pace,
     pub volumes: skiff_volumes::context::Context,
+    pub missing_directories: super::missing_directories::MissingDirectories,
+    pub gate: super::failover::Gate,
     pub dra_drivers: super::dra::drivers::Drivers,
     pub devices: super::devices::Inventory,
     /// By resource, by the UID of a ResourceClaim, and for the IDs of user namespaces.

@@ -40,6 +40,7 @@ use std::time::Duration;
 use cgroups::amounts::CgroupFeatures;
 use cgroups::tree::Cgroups;
 use context::{Context, ContextRef};
+use missing_directories::MissingDirectories;
 use node::facts::Facts;
 use shutdown::Shutdown;
 use skiff_base::clock::ClockRef;
@@ -69,19 +70,24 @@ static NO_PAUSE_IMAGE: Fault = Fault::warning(
     "Check the disk, and restart skiff.",
 );
 
+/// What the kubelet shares with the other parts of the node.
+pub struct Shared {
+    pub client: Client,
+    pub cache: Arc<Cache>,
+    pub clock: ClockRef,
+    pub network: node::NetworkFailure,
+    /// The way to the servers' repositories of volume backups.
+    pub gateway: Arc<dyn skiff_restic::Gateway>,
+    pub gate: failover::Gate,
+    pub missing_directories: MissingDirectories,
+}
+
 /// Starts the kubelet in `scope` and returns immediately.
 ///
 /// Without a container runtime, the node is registered as NotReady with the reason. Stopping the scope stops no
-/// containers. Without a `gateway` to the servers' repositories, backups and restores of volumes fail.
-pub fn start(
-    scope: &Scope,
-    mut config: Config,
-    client: Client,
-    cache: Arc<Cache>,
-    clock: ClockRef,
-    network: node::NetworkFailure,
-    gateway: Option<Arc<dyn skiff_restic::Gateway>>,
-) -> Arc<Shutdown> {
+/// containers.
+pub fn start(scope: &Scope, mut config: Config, shared: Shared) -> Arc<Shutdown> {
+    let Shared { client, cache, clock, network, gateway, gate, missing_directories } = shared;
     permissions::close_all(&config.data_dir, &config.paths());
     cgroups::freezer::recover(&config.paths().kubelet);
     plugins::layout::link_usual_paths(&config);
@@ -137,6 +143,8 @@ pub fn start(
         runtime,
         settled,
         gateway,
+        gate,
+        missing_directories,
         scope,
     };
     startup.scope.clone().supervise_with("kubelet", startup, |startup| Box::pin(startup.run()));
@@ -158,7 +166,9 @@ struct Startup {
     runtime: node::RuntimeSlot,
     /// Cancelled when the socket leads to the containerd that stays. `None` with an external runtime.
     settled: Option<CancellationToken>,
-    gateway: Option<Arc<dyn skiff_restic::Gateway>>,
+    gateway: Arc<dyn skiff_restic::Gateway>,
+    gate: failover::Gate,
+    missing_directories: MissingDirectories,
     scope: Scope,
 }
 
@@ -191,12 +201,7 @@ impl Startup {
     }
 }
 
-fn start_loops(
-    scope: &Scope,
-    ctx: ContextRef,
-    shutdown: &Arc<Shutdown>,
-    gateway: Option<Arc<dyn skiff_restic::Gateway>>,
-) {
+fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>, gateway: Arc<dyn skiff_restic::Gateway>) {
     evict::own_work::publish_floors(&ctx);
     scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(skiff_runtime::images::folder::run(&ctx.images)));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
@@ -232,7 +237,7 @@ fn start_loops(
         Box::pin(images::collect::run(ctx.clone(), pods.clone(), collector.clone()))
     });
 
-    let server = server::Server::with_gateway(ctx, pods, scope, gateway);
+    let server = server::Server::new(ctx, pods, scope, gateway);
     scope.supervise("kubelet server", move || {
         let server = server.clone();
         async move { server.run().await.map_err(|error| ErrorChain(&error).to_string()) }
@@ -345,6 +350,8 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         allocatable: config.reserved.allocatable(facts),
         pressures: pressures.clone(),
         pace: pods::pace::Pace::new(config, facts.memory_bytes, cgroups.as_ref(), clock.clone()),
+        missing_directories: startup.missing_directories.clone(),
+        gate: startup.gate.clone(),
         dra_drivers: Default::default(),
         devices: startup.devices.clone(),
         device_locks: Default::default(),

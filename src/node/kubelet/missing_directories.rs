@@ -1,33 +1,34 @@
 //! The directories of local volumes that pods of this node wait for, because they are missing. The node publishes them.
-//!
-//! The state belongs to the process, because the kubelet's `Context` is released and takes no new field.
 
 use std::path::PathBuf;
-use std::sync::LazyLock;
 
 use tokio::sync::watch;
 
 /// A directory is listed once for each pod that waits.
-static AWAITED: LazyLock<watch::Sender<Vec<PathBuf>>> = LazyLock::new(Default::default);
+#[derive(Clone, Default)]
+pub struct MissingDirectories(watch::Sender<Vec<PathBuf>>);
 
 /// Lists a directory until it is dropped.
-pub(crate) struct Awaited(PathBuf);
-
-pub fn subscribe() -> watch::Receiver<Vec<PathBuf>> {
-    AWAITED.subscribe()
+pub(crate) struct Awaited {
+    list: MissingDirectories,
+    directory: PathBuf,
 }
 
-impl Awaited {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        AWAITED.send_modify(|all| all.push(directory.clone()));
-        Self(directory)
+impl MissingDirectories {
+    pub fn subscribe(&self) -> watch::Receiver<Vec<PathBuf>> {
+        self.0.subscribe()
+    }
+
+    pub(crate) fn add(&self, directory: PathBuf) -> Awaited {
+        self.0.send_modify(|all| all.push(directory.clone()));
+        Awaited { list: self.clone(), directory }
     }
 }
 
 impl Drop for Awaited {
     fn drop(&mut self) {
-        AWAITED.send_modify(|all| {
-            if let Some(position) = all.iter().position(|directory| *directory == self.0) {
+        self.list.0.send_modify(|all| {
+            if let Some(position) = all.iter().position(|directory| *directory == self.directory) {
                 all.swap_remove(position);
             }
         });

@@ -16,6 +16,7 @@ use skiff_object::kind::POD;
 use skiff_object::{
     Answer, Call, Kind, List, Object, ObjectRef, Reason, Reply, Revision, Status, Tree, TreePath, User, Verb,
 };
+use skiff_restic::Body;
 use skiff_runtime::images::context::ImageSources;
 use skiff_security::ca::{Authority, Subject};
 use skiff_security::dynamic_certificate::DynamicCertificate;
@@ -24,6 +25,15 @@ use skiff_transport::listener::{Limits, WhenFull};
 const NOW: i64 = 1_800_000_000;
 /// For what a test waits for.
 pub const DEADLINE: Duration = Duration::from_secs(60);
+
+/// A gateway that reaches no repository.
+pub struct NoServer;
+
+impl skiff_restic::Gateway for NoServer {
+    fn send(&self, _: http::Request<Body>) -> BoxFuture<'_, std::io::Result<http::Response<Body>>> {
+        Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })
+    }
+}
 
 /// The encoded response to a call of CRI. An empty one has the defaults of all fields.
 pub type RuntimeAnswer = Result<Vec<u8>, tonic::Status>;
@@ -68,6 +78,9 @@ impl TestNode {
         let cache = Cache::start(&scope, client.clone(), clock.clone(), vec![WatchSelector::all(&POD)]);
         cache.synced().await;
 
+        // The lease lists no pod.
+        let gate = failover::Gate::default();
+        gate.renew(&skiff_failover::fence::Renewal::none(Default::default()));
         let startup = Startup {
             facts: Facts::read(dir.path(), config.pods_max),
             recorder: EventRecorder::start(&scope, client.clone(), clock.clone(), "kubelet", "n1"),
@@ -81,7 +94,9 @@ impl TestNode {
             shutdown: Arc::new(Shutdown::new(Default::default(), Default::default())),
             runtime: Default::default(),
             settled: None,
-            gateway: None,
+            gateway: Arc::new(NoServer),
+            gate,
+            missing_directories: Default::default(),
             scope: scope.clone(),
         };
         let mut ctx = Arc::into_inner(context(&startup, cri).await).unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime, clock_settime};
-use skiff::base::clock::SystemClock;
+use skiff_base::clock::SystemClock;
 
 #[tokio::test]
 async fn whoever_waits_for_the_clock_to_be_set_is_told_at_once() {

@@ -7,10 +7,11 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use serde_json::{Value, json};
-use skiff::network::netlink::{self, Links};
 use skiff_harness::binary;
 use skiff_harness::network::{self, ip};
 use skiff_harness::require_root;
+use skiff_network::netlink;
+use skiff_network::netlink::Links;
 
 /// Two pods, a bridge of their own, and the plugin under its name.
 struct Fixture {

@@ -11,13 +11,14 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, setns};
-use skiff::base::nft::Table;
-use skiff::network::cni::config::Network;
-use skiff::network::{dns, host, netlink};
-use skiff::proxy::model::{Endpoint, Endpoints, HostPort, LoadBalancer, Model, Node, Protocol, ServicePort};
-use skiff::proxy::ruleset::{self, Ruleset};
 use skiff_harness::network::{self, ip};
 use skiff_harness::require_root;
+use skiff_network::cni::config::Network;
+use skiff_network::nft::Table;
+use skiff_network::proxy::model::{Endpoint, Endpoints, HostPort, LoadBalancer, Model, Node, Protocol, ServicePort};
+use skiff_network::proxy::ruleset;
+use skiff_network::proxy::ruleset::Ruleset;
+use skiff_network::{dns, host, netlink};
 
 const PODS: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 98, 1, 2), Ipv4Addr::new(10, 98, 1, 3)];
 const DNS: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);

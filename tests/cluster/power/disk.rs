@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nix::errno::Errno;
-use skiff::base::rand::{Rand, RandRef, SystemRand};
+use skiff_base::rand::{Rand, RandRef, SystemRand};
 
 pub const ROOT: u64 = 1;
 /// Granularity of torn writes.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use skiff::base::service::Scope;
-use skiff::client::{Client, DeleteOptions};
-use skiff::object::kind::CONFIG_MAP;
-use skiff::object::tree::json;
-use skiff::object::{Key, Options, Reason, Tree};
+use skiff_base::service::Scope;
+use skiff_client::{Client, DeleteOptions};
 use skiff_harness::wait;
+use skiff_object::kind::CONFIG_MAP;
+use skiff_object::tree::json;
+use skiff_object::{Key, Options, Reason, Tree};
 
 use super::READY_MAX;
 

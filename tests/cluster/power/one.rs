@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skiff::base::service::Scope;
+use skiff_base::service::Scope;
 
 use super::ledger::Ledger;
 use super::server::{Began, Machine};

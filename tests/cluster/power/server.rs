@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fuser::BackgroundSession;
-use skiff::client::Client;
+use skiff_client::Client;
 use skiff_harness::process::tail;
 use skiff_harness::server::Instance;
 use skiff_harness::{binary, wait};

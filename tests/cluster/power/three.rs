@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use skiff::base::service::Scope;
-use skiff::client::Client;
+use skiff_base::service::Scope;
+use skiff_client::Client;
 use skiff_harness::wait::until;
 
 use super::ledger::Ledger;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use skiff::client::Client;
-use skiff::client::remote::RemoteBackend;
-use skiff::object::{Tree, User};
+use skiff_client::Client;
+use skiff_client::remote::RemoteBackend;
+use skiff_object::{Tree, User};
 
 use crate::admin::{self, ADMIN};
 use crate::process::Process;

@@ -23,7 +23,7 @@ use skiff_base::problems::Problems;
 use skiff_base::telemetry::LogSettings;
 use skiff_cluster::join;
 use skiff_config::check::CheckFlags;
-use skiff_config::{self as config, NodeConfig, ServerConfig, Task};
+use skiff_config::{self as config, NodeConfig, ServerConfig, commands::Command};
 use skiff_cri::paths::Paths;
 use skiff_host::ranges;
 use skiff_kubelet::node::{host, kernel};
@@ -59,8 +59,18 @@ pub async fn run(flags: CheckFlags) -> Result<()> {
 }
 
 async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
-    match config::parse(["skiff".into()].into_iter().chain(command)) {
-        Ok(Task::Server(config)) => {
+    findings_of(command, may_wait).await.unwrap_or_else(|error| {
+        let text = format!("{error:#}");
+        let cause = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
+        vec![Finding::Error(cause.map(str::trim).collect::<Vec<_>>().join(" "))]
+    })
+}
+
+/// Fails if the configuration is invalid.
+async fn findings_of(command: Vec<OsString>, may_wait: bool) -> Result<Vec<Finding>> {
+    Ok(match config::parse(["skiff".into()].into_iter().chain(command))? {
+        Command::Server(flags) => {
+            let config = flags.read()?;
             let mut findings = common(&config.data_dir, &config.log);
             findings.push(ports::check(SocketAddr::new(config.bind_address, config.port), "--https-listen-port"));
             if config.run_node && !config.witness {
@@ -74,20 +84,16 @@ async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
             findings.extend(traefik::check(&config).await);
             findings
         }
-        Ok(Task::Agent(config)) => {
+        Command::Agent(flags) => {
+            let config = flags.read()?;
             let mut findings = common(&config.data_dir, &config.log);
             findings.extend(node(&config.data_dir, &config.node));
             findings.extend(host(&config.data_dir, &join::agent::pod_networks(&config.data_dir)).await);
             findings.push(joining::of_agent(&config, may_wait).await);
             findings
         }
-        Ok(_) => vec![Finding::Error("expected `server` or `agent`".into())],
-        Err(error) => {
-            let text = format!("{error:#}");
-            let cause = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
-            vec![Finding::Error(cause.map(str::trim).collect::<Vec<_>>().join(" "))]
-        }
-    }
+        _ => vec![Finding::Error("expected `server` or `agent`".into())],
+    })
 }
 
 fn common(data_dir: &Path, log: &LogSettings) -> Vec<Finding> {

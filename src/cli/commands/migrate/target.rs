@@ -12,7 +12,7 @@ use skiff_base::clock::SystemClock;
 use skiff_base::rand::SystemRand;
 use skiff_base::{fs, text};
 use skiff_cluster::encryption;
-use skiff_config::flags::Cli;
+use skiff_config::commands::Cli;
 use skiff_config::merge::Merged;
 use skiff_config::{CONFIG_FILE, DATA_DIR, EncryptionConfig};
 use skiff_migrate::source::Source;

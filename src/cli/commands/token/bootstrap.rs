@@ -117,7 +117,8 @@ fn ttl(expires: &str, now: Timestamp) -> String {
 mod tests {
     use super::*;
     use clap::Parser;
-    use skiff_config::flags::{Cli, Command, TokenCommand};
+    use skiff_config::commands::{Cli, Command};
+    use skiff_config::flags::TokenCommand;
 
     fn flags(args: &str) -> CreateTokenFlags {
         let args = ["skiff", "token", "create"].into_iter().chain(args.split_whitespace());

@@ -2,10 +2,9 @@
 
 use clap::CommandFactory;
 
-use super::super::flags::Cli;
+use super::super::commands::Cli;
 use super::super::merge::merge;
-use super::super::tests::server_of;
-use super::super::{Task, parse};
+use super::super::tests::{agent_of, server_of, server_with};
 use super::*;
 
 /// The merged flags, and the warnings.
@@ -13,7 +12,7 @@ fn merged(args: &str, file: &str) -> (String, Vec<String>) {
     let config = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&config, file).unwrap();
     let line = format!("skiff server -c {} {args}", config.path().display());
-    parse(line.split_whitespace().map(Into::into)).unwrap();
+    server_with(args, config.path()).unwrap();
     let merged = merge(&Cli::command(), line.split_whitespace().map(Into::into).collect()).unwrap();
     (merged.args[4..].join(" ".as_ref()).into_string().unwrap(), merged.warnings)
 }
@@ -98,14 +97,14 @@ fn ignored_settings_are_named_without_their_values() {
 fn an_agent_may_have_its_server_in_the_file() {
     let config = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&config, "server: https://first:6443\ntoken: t\netcd-s3: true").unwrap();
-    let task = parse(["skiff".into(), "agent".into(), "-c".into(), config.path().into()]).unwrap();
-    assert!(matches!(task, Task::Agent(agent) if agent.server.host == "first"));
+    let agent = agent_of(&format!("skiff agent -c {}", config.path().display())).unwrap();
+    assert_eq!(agent.server.host, "first");
 }
 
 #[test]
 fn an_agent_starts_with_the_servers_flag_for_masquerading() {
     let line = "skiff agent --config /dev/null --server https://192.0.2.1:6443 --token t --flannel-ipv6-masq";
-    assert!(matches!(parse(line.split(' ').map(Into::into)), Ok(Task::Agent(_))));
+    agent_of(line).unwrap();
 }
 
 #[test]

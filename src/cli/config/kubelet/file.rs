@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn every_field_has_a_flag_in_both_roles_and_is_documented() {
-        let cli = crate::flags::Cli::command();
+        let cli = crate::commands::Cli::command();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/node.md");
         let page = std::fs::read_to_string(path).unwrap();
         for (field, flag, _) in FIELDS {

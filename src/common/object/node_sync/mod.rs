@@ -8,9 +8,10 @@ mod reduce;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -45,7 +46,6 @@ pub struct Synced {
     /// The encoded watch event that has led to this state, shared by all nodes.
     pub event: OnceLock<Bytes>,
     /// The part of a large list that last ended with this object, shared by all nodes.
-    /// The lock is that of `std`, since releases have exported this field.
     pub block: Mutex<Option<Box<Block>>>,
 }
 

@@ -4,7 +4,7 @@
 //! are compressed once for all of them. Each is a gzip member of its own, and a series of members is valid gzip.
 
 use std::io::Write;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -76,7 +76,7 @@ fn from_blocks(revision: Revision, items: &[Arc<Synced>], whole: &Whole) -> Vec<
 
 fn shared(items: &[Arc<Synced>]) -> Bytes {
     let Some(last) = items.last() else { return Bytes::new() };
-    let mut kept = last.block.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut kept = last.block.lock();
 
     // By identity, not by a hash: a forged collision would show an agent objects that it may not list.
     let is_same = |block: &Block| block.items.iter().map(|item| item.as_ptr()).eq(items.iter().map(Arc::as_ptr));
@@ -151,7 +151,7 @@ mod tests {
             }
         };
         check(&list);
-        assert!(list.items.iter().any(|node| Synced::reduced(node).block.lock().unwrap().is_some()));
+        assert!(list.items.iter().any(|node| Synced::reduced(node).block.lock().is_some()));
 
         list.items[700] = node(701, 8_000);
         list.items.remove(2_000);

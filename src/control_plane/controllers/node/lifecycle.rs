@@ -110,7 +110,7 @@ fn deadline(snap: &Snapshot, node: &ObjectView<Node>, posted_at: Option<Timestam
 fn grace(snap: &Snapshot, node: &ObjectView<Node>, plan: &Plan) -> Duration {
     // A server cannot refuse the settings of an agent, so no node gets less than its heartbeats need.
     let needed = if saves_traffic(snap, node) { lease_duration(snap, node) } else { heartbeat_late_after(snap, node) };
-    plan.node_grace.unwrap_or(GRACE).max(needed)
+    plan.settings().node_grace.unwrap_or(GRACE).max(needed)
 }
 
 /// Returns whether the node's `--heartbeat-interval` was raised, as for a metered link.

@@ -16,7 +16,7 @@ use super::metrics::{QueueMetrics, RETRIES, WORK};
 use super::observation::{self, Observation};
 use super::plan::{Failure, Memo, Plan};
 use super::sweep::Sweep;
-use super::{Controller, Options, Settings};
+use super::{Controller, Settings};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
@@ -48,19 +48,6 @@ pub fn start(
     settings: Settings,
     controllers: &[&'static Controller],
 ) {
-    start_with(scope, cache, client, recorder, settings, &Options::default(), controllers);
-}
-
-/// [`start`], for controllers that need `options`.
-pub fn start_with(
-    scope: &Scope,
-    cache: &Arc<Cache>,
-    client: &Client,
-    recorder: &EventRecorder,
-    settings: Settings,
-    options: &Options,
-    controllers: &[&'static Controller],
-) {
     crate::INDEXERS.iter().for_each(|indexer| cache.add_indexer(indexer));
 
     let observation = Arc::new(Observation::new(cache.now()));
@@ -76,7 +63,6 @@ pub fn start_with(
             client: client.acting_as(user_of(controller)),
             recorder: recorder.reporting_as(controller.component),
             settings: settings.clone(),
-            options: options.clone(),
             observation: observation.clone(),
         });
         scope.supervise(controller.name, move || driver.clone().run());
@@ -103,7 +89,6 @@ struct Driver {
     client: Client,
     recorder: EventRecorder,
     settings: Arc<Settings>,
-    options: Options,
     observation: Arc<Observation>,
 }
 
@@ -221,12 +206,11 @@ impl Driver {
     }
 
     fn new_plan(&self, snap: &Snapshot, failure: Option<Failure>) -> Plan {
-        let servers = self.options.servers.as_ref().map(|servers| servers.borrow().clone()).unwrap_or_default();
+        let servers = self.settings.servers.as_ref().map(|servers| servers.borrow().clone()).unwrap_or_default();
         let mut plan = Plan::new(self.settings.clone(), failure).with_servers(servers);
         plan.observing_since = Some(self.observation.since(snap.now()));
         plan.elapsed = self.cache.elapsed();
-        plan.node_grace = self.options.node_grace;
-        plan.failover = self.options.failover.as_ref().map(|setting| *setting.borrow()).unwrap_or_default();
+        plan.failover = self.settings.failover.as_ref().map(|setting| *setting.borrow()).unwrap_or_default();
         plan
     }
 

@@ -15,7 +15,7 @@ pub mod purge;
 mod sweep;
 mod wake;
 
-pub use driver::{start, start_with};
+pub use driver::start;
 pub use plan::{Failure, Plan, StepEvents};
 
 use std::sync::Arc;
@@ -68,19 +68,14 @@ pub struct Settings {
     pub terminated_pods_max: Option<std::num::NonZeroUsize>,
     /// Of CronJobs that name none. `None` is UTC.
     pub time_zone: Option<skiff_object::zone::Zone>,
-    /// Set by [`start`].
-    pub started_at: Option<Timestamp>,
-}
-
-/// What controllers cannot read from the API, and what changes while they run.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
     /// Without it, [`Plan::servers`] says that all are up.
     pub servers: Option<tokio::sync::watch::Receiver<Servers>>,
     /// `--node-monitor-grace-period`. `None` is the default.
     pub node_grace: Option<std::time::Duration>,
     /// Without it, fail-over is off.
     pub failover: Option<tokio::sync::watch::Receiver<super::node::failover::Setting>>,
+    /// Set by [`start`].
+    pub started_at: Option<Timestamp>,
 }
 
 /// Whether the servers and witnesses are up, with or without a Node.

@@ -28,7 +28,6 @@ pub struct Plan {
     pub(crate) observing_since: Option<Timestamp>,
     /// The monotonic clock, read after the snapshot was taken.
     pub(crate) elapsed: Duration,
-    pub(crate) node_grace: Option<Duration>,
     pub(crate) failover: crate::node::failover::Setting,
     servers: Servers,
     settings: Arc<Settings>,

@@ -13,7 +13,7 @@ use super::exclusive::Finder;
 use super::failures::{CALL_RETRY, Failures};
 use super::guard::{self, Order};
 use super::refusals::Refusals;
-use super::{gate, guard_link, remains, resets, uptime};
+use super::{Gate, guard_link, remains, resets, uptime};
 use skiff_base::backoff::Backoff;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
@@ -52,6 +52,7 @@ pub struct Setup {
 
 struct LeaseKeeper {
     setup: Setup,
+    gate: Gate,
     paths: Paths,
     /// This is `None` until the node's pods are known.
     wanted: watch::Receiver<Option<Pods>>,
@@ -93,11 +94,11 @@ impl Setup {
         Paths { kubelet: self.kubelet_dir.clone().unwrap_or(usual.kubelet), ..usual }
     }
 
-    /// Call it before the kubelet starts.
-    pub fn start(self, scope: &Scope) {
+    /// Returns the gate that the kubelet needs.
+    pub fn start(self, scope: &Scope) -> Gate {
         let paths = self.paths();
         let may_guard_pods = guard::socket(&paths).exists();
-        gate::install();
+        let gate = Gate::default();
         MAY_HOLD.send_replace(may_guard_pods);
 
         scope.supervise_with("stable boot", paths.kubelet.join(resets::FILE), |file| {
@@ -114,6 +115,7 @@ impl Setup {
         });
         let keeper = LeaseKeeper {
             setup: self,
+            gate: gate.clone(),
             paths,
             wanted,
             may_have_written: true,
@@ -124,6 +126,7 @@ impl Setup {
             refusals: Refusals::default(),
         };
         scope.supervise_with("fail-over lease", keeper, |keeper| Box::pin(keeper.run()));
+        gate
     }
 }
 
@@ -185,7 +188,7 @@ impl LeaseKeeper {
                 return Ok(self.settle(Some(idle), renewal).await);
             }
             HolderStep::Wait(pods) => {
-                gate::renew(&Renewal::none(pods));
+                self.gate.renew(&Renewal::none(pods));
                 // A fenced node has nothing to give back.
                 MAY_HOLD.send_replace(self.may_guard_pods);
                 return Ok(Next::After(RENEW_INTERVAL));
@@ -237,7 +240,7 @@ impl LeaseKeeper {
             return Next::After(if is_renewed { RENEW_INTERVAL } else { Duration::ZERO });
         }
 
-        gate::renew(&renewal);
+        self.gate.renew(&renewal);
         // If the guard has died, a new one has to stop its watchdog.
         if self.may_guard_pods {
             let sent = guard_link::send(
@@ -276,7 +279,7 @@ impl LeaseKeeper {
     async fn renew(&mut self, renewal: Renewal) -> bool {
         let order = Order { renewal, device: self.setup.device.clone(), kubelet_dir: self.paths.kubelet.clone() };
         let Err(error) = self.instruct_guard(&order).await else {
-            gate::renew(&order.renewal);
+            self.gate.renew(&order.renewal);
             self.guard_failures = 0;
             self.setup.problems.set(CANNOT_FENCE, None);
             return true;
@@ -372,6 +375,7 @@ mod tests {
             problems: Problems::in_dir(&node.ctx.paths.run),
         };
         let mut keeper = LeaseKeeper {
+            gate: Gate::default(),
             setup,
             paths: node.ctx.paths.clone(),
             wanted: watch::channel(None).1,

@@ -55,7 +55,7 @@ pub async fn confirm(ctx: &Context, pod: &NodePod) -> Result<(), String> {
         volumes: volumes(ctx, pod).await,
     };
     let Some(why) = needs_server(&facts) else { return Ok(()) };
-    if !gate::is_surely_open(pod) {
+    if !gate::is_surely_open(ctx, pod) {
         return Err(format!("it waits for a server, because {why}"));
     }
 

@@ -86,16 +86,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(ctx: ContextRef, pods: Arc<Pods>, scope: &Scope) -> Arc<Self> {
-        Self::with_gateway(ctx, pods, scope, None)
-    }
-
-    pub(crate) fn with_gateway(
-        ctx: ContextRef,
-        pods: Arc<Pods>,
-        scope: &Scope,
-        gateway: Option<Arc<dyn skiff_restic::Gateway>>,
-    ) -> Arc<Self> {
+    pub fn new(ctx: ContextRef, pods: Arc<Pods>, scope: &Scope, gateway: Arc<dyn skiff_restic::Gateway>) -> Arc<Self> {
         let jobs = Jobs::start(scope, ctx.clone(), pods.clone(), gateway);
         let access = Arc::new(Access::new(ctx.clone()));
         let budget = Budget::new("kubelet", ctx.config.connection_limits);

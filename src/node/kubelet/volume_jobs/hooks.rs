@@ -376,7 +376,12 @@ mod tests {
         let (node, mut executed) = node_with_database().await;
         owe(&node, "shop", "unlock");
 
-        let _server = Server::new(node.ctx.clone(), Pods::new(&node.scope, node.ctx.clone()), &node.scope);
+        let _server = Server::new(
+            node.ctx.clone(),
+            Pods::new(&node.scope, node.ctx.clone()),
+            &node.scope,
+            std::sync::Arc::new(crate::testing::NoServer),
+        );
         assert_eq!(tokio::time::timeout(DEADLINE, executed.recv()).await.unwrap().unwrap(), "unlock");
     }
 }

@@ -43,7 +43,7 @@ const HOLES_TAG: &str = "hole-bytes=";
 pub(crate) struct Jobs {
     ctx: ContextRef,
     pods: Arc<Pods>,
-    gateway: Option<Arc<dyn Gateway>>,
+    gateway: Arc<dyn Gateway>,
     scope: Scope,
     table: Table,
     slots: Slots,
@@ -55,8 +55,6 @@ enum JobError {
     Stopped,
     #[error("{}", skiff_restic::MISSING_HINT)]
     NoRestic,
-    #[error("this kubelet has no connection to the repositories")]
-    NoGateway,
     #[error("cannot {what} {path}")]
     Io { what: &'static str, path: String, source: io::Error },
     #[error(transparent)]
@@ -75,7 +73,7 @@ struct Run<'a> {
 }
 
 impl Jobs {
-    pub fn start(scope: &Scope, ctx: ContextRef, pods: Arc<Pods>, gateway: Option<Arc<dyn Gateway>>) -> Arc<Self> {
+    pub fn start(scope: &Scope, ctx: ContextRef, pods: Arc<Pods>, gateway: Arc<dyn Gateway>) -> Arc<Self> {
         let jobs = Arc::new(Self {
             ctx,
             pods,
@@ -145,9 +143,8 @@ impl Jobs {
         {
             return Ok(JobState::Done);
         }
-        let gateway = self.gateway.as_ref().ok_or(JobError::NoGateway)?;
         Scope::blocking(skiff_restic::find).await.ok_or(JobError::NoRestic)?;
-        let run = Run { ctx: &self.ctx, pods: &self.pods, gateway, job, state };
+        let run = Run { ctx: &self.ctx, pods: &self.pods, gateway: &self.gateway, job, state };
         room::with_memory(&run, || self.attempt(&run, request)).await
     }
 

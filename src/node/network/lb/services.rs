@@ -28,13 +28,8 @@ const REPORT_RETRY: Duration = Duration::from_secs(10);
 const REPORTED_ADDRESSES_MAX: usize = 256;
 const DELETED_NODES_MAX: usize = 256;
 
-/// Runs until the scope stops.
-pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) {
-    start_unless_removed(scope, cache, node, watch::channel(false).1);
-}
-
 /// Runs until the scope stops. The node is no candidate while `is_removed`, whatever its frozen cache says.
-pub fn start_unless_removed(scope: &Scope, cache: Arc<Cache>, node: String, is_removed: watch::Receiver<bool>) {
+pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, is_removed: watch::Receiver<bool>) {
     let (wanted, receiver) = watch::channel(BTreeSet::new());
     let peers = watch::Sender::new(Peers::default());
     let obstacles = super::start_among(scope, &node, receiver, peers.subscribe(), OnStop::Keep);

@@ -5,9 +5,8 @@ pub mod monitor;
 mod program;
 mod report;
 mod table;
-// Not only for this crate's tests: a release has exported it as `base::nft::testing`.
-#[allow(clippy::unwrap_used)]
-pub mod testing;
+#[cfg(test)]
+pub(crate) mod testing;
 mod transaction;
 
 use std::net::IpAddr;

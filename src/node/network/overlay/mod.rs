@@ -103,19 +103,14 @@ pub fn is_private(cidr: &IpNet) -> bool {
     }
 }
 
-/// Connects this node's pods with those of all others until the scope stops.
-pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips: watch::Receiver<Vec<IpAddr>>) {
-    start_reporting(scope, api, config, pods, node_ips, None);
-}
-
-/// Starts the overlay as [`start`] does, and publishes the faults of the pod network among the node's `problems`.
-pub fn start_reporting(
+/// Connects this node's pods with those of all others until the scope stops. Faults of the pod network go to `problems`.
+pub fn start(
     scope: &Scope,
     api: Api,
     config: Config,
     pods: PodNetwork,
     node_ips: watch::Receiver<Vec<IpAddr>>,
-    problems: Option<Problems>,
+    problems: Problems,
 ) {
     let kernel_changes = monitor::start(scope);
     let (targets, probe_targets) = watch::channel(Vec::new());
@@ -164,7 +159,7 @@ struct Overlay {
     cache: Arc<Cache>,
     kernel: Kernel,
     reporter: Reporter,
-    problems: Option<Problems>,
+    problems: Problems,
     pods: PodNetwork,
     /// All nodes of the cluster, this one too.
     peers: BTreeMap<String, Peer>,
@@ -263,10 +258,8 @@ impl Overlay {
         };
         // All nodes see a conflict between two of them, so the first one speaks for the others. A failure has its own condition.
         let is_first = self.peers.values().find(|peer| peer.is_ready).is_some_and(|peer| peer.name == self.config.node);
-        if let Some(of_node) = &self.problems {
-            let problem = problems.first().filter(|_| has_failed_probes || is_first);
-            of_node.set(PEERS_UNREACHABLE, problem.map(|problem| problem.message.clone()));
-        }
+        let problem = problems.first().filter(|_| has_failed_probes || is_first);
+        self.problems.set(PEERS_UNREACHABLE, problem.map(|problem| problem.message.clone()));
         if let Some(why) = &failure {
             problems.push(Problem::new("PodNetworkIsDown", why.clone()));
         }

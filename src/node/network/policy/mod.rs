@@ -116,18 +116,6 @@ pub struct NodeServices {
     pub api_relay: ApiRelay,
 }
 
-/// Enforces policies until the scope stops. Traffic to the node is judged only by its address and port.
-pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::Changes) {
-    let none = NodeServices {
-        bridge: None,
-        dns: Dns::default(),
-        ingress_ports: watch::channel(None).1,
-        ingress_proxy_name: "",
-        api_relay: watch::channel(None).1,
-    };
-    start_with_services(scope, sources, config, kernel, none);
-}
-
 /// Removes the rules of an earlier process, on a node that enforces no policies.
 pub fn withdraw(scope: &Scope, table: String) {
     let tables = (ruleset::table(&table), spoofing::table(&table));
@@ -142,13 +130,7 @@ pub fn withdraw(scope: &Scope, table: String) {
 }
 
 /// Enforces policies until the scope stops.
-pub fn start_with_services(
-    scope: &Scope,
-    sources: Sources,
-    config: Config,
-    kernel: monitor::Changes,
-    services: NodeServices,
-) {
+pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::Changes, services: NodeServices) {
     let waiting = gate::start(scope, config.socket.clone());
     let enforcer = Enforcer {
         tracker: Tracker::open(&config),

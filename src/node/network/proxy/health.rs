@@ -49,18 +49,13 @@ pub struct Servers {
     scope: Scope,
     /// Lends its clock.
     cache: Arc<Cache>,
-    recorder: Option<EventRecorder>,
+    recorder: EventRecorder,
     progress: watch::Receiver<Progress>,
     running: BTreeMap<u16, (OwnedScope, watch::Sender<Health>)>,
 }
 
 impl Servers {
-    pub fn new(
-        scope: &Scope,
-        cache: Arc<Cache>,
-        recorder: Option<EventRecorder>,
-        progress: watch::Receiver<Progress>,
-    ) -> Self {
+    pub fn new(scope: &Scope, cache: Arc<Cache>, recorder: EventRecorder, progress: watch::Receiver<Progress>) -> Self {
         Self { scope: scope.child("service health"), cache, recorder, progress, running: BTreeMap::new() }
     }
 
@@ -80,7 +75,7 @@ impl Servers {
                     let progress = self.progress.clone();
                     let answer =
                         move |_: &str| answer(&seen.borrow(), progress.borrow().overall(), cache.snapshot().now());
-                    start(&scope, *port, Arc::new(answer), self.report(&health.service, *port));
+                    start(&scope, *port, Arc::new(answer), Some(self.report(&health.service, *port)));
                     self.running.insert(*port, (scope, sender));
                 }
             }
@@ -88,11 +83,11 @@ impl Servers {
     }
 
     /// Tells the owner of `service`, who cannot read the node's log, why its load balancer leaves this node out.
-    fn report(&self, service: &str, port: u16) -> Option<Report> {
-        let recorder = self.recorder.clone()?;
+    fn report(&self, service: &str, port: u16) -> Report {
+        let recorder = self.recorder.clone();
         let cache = self.cache.clone();
         let service = service.to_owned();
-        Some(Arc::new(move |error: &io::Error| recorder.record(failure(&cache.snapshot(), &service, port, error))))
+        Arc::new(move |error: &io::Error| recorder.record(failure(&cache.snapshot(), &service, port, error)))
     }
 }
 

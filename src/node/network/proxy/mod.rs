@@ -47,25 +47,21 @@ metrics! { Kubelet:
         "Time from a change reaching this node until its rules are in effect, in seconds.";
 }
 
-/// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
-/// survive an upgrade. `nodes` has this node for each IP family, the primary first.
-pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes) {
-    start_with_relay(scope, cache, nodes, kernel, watch::channel(None).1, None, None);
-}
-
 /// While it is set, the Service `kubernetes` leads to this port of the node.
 pub type ApiRelay = watch::Receiver<Option<u16>>;
 
-pub fn start_with_relay(
+/// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
+/// survive an upgrade. `nodes` has this node for each IP family, the primary first.
+pub fn start(
     scope: &Scope,
     cache: Arc<Cache>,
     nodes: Vec<Node>,
     kernel: monitor::Changes,
     relay: ApiRelay,
-    recorder: Option<EventRecorder>,
-    problems: Option<Problems>,
+    recorder: EventRecorder,
+    problems: Problems,
 ) {
-    let state = (scope.clone(), cache, nodes, kernel.own, relay, recorder, problems.map(Reporter::of_services));
+    let state = (scope.clone(), cache, nodes, kernel.own, relay, recorder, Reporter::of_services(problems));
     scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay, recorder, reporter)| {
         Box::pin(run(scope, cache, nodes.clone(), removals, relay, recorder.clone(), reporter))
     });
@@ -77,8 +73,8 @@ async fn run(
     nodes: Vec<Node>,
     removals: &mut watch::Receiver<()>,
     relay: &mut ApiRelay,
-    recorder: Option<EventRecorder>,
-    reporter: &mut Option<Reporter>,
+    recorder: EventRecorder,
+    reporter: &mut Reporter,
 ) {
     let scope = &scope.owned_child("proxy");
     let mut changes = cache.subscribe(&[&kind::SERVICE, &kind::ENDPOINT_SLICE, &kind::POD, &kind::NODE]);
@@ -112,9 +108,7 @@ async fn run(
                 Err(error) => failure = Some(error),
             }
         }
-        if let Some(reporter) = reporter {
-            reporter.report(failure.as_ref(), Instant::now().into_std());
-        }
+        reporter.report(failure.as_ref(), Instant::now().into_std());
 
         let is_applied = failure.is_none();
         SYNC_SECONDS.with(&[]).observe(started.elapsed());

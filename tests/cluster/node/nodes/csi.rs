@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use skiff::kubelet::volumes::mounts;
+use skiff_volumes::mounts;
 
 use super::csi_driver::{Driver, Fault, NAME};
 use super::site::{IMAGE, Site};
@@ -372,7 +372,7 @@ fn every_code_is_reported(storage: &Storage) {
     site.apply(&json!({"apiVersion": "v1", "kind": "List", "items": gated.collect::<Vec<_>>()}).to_string());
     let pods = format!("pods {}", names.join(" "));
     for (code, uid) in (1..).zip(field(site, &pods, ".items[*].metadata.uid").split(' ')) {
-        let id = skiff::base::hex::hex(&sha2::Sha256::digest(format!("{uid}v")));
+        let id = skiff_base::hex::hex(&sha2::Sha256::digest(format!("{uid}v")));
         storage.set_fault(&format!("NodePublishVolume csi-{id}"), Some(Fault::Code(code)));
     }
     site.kubectl(&format!(r#"patch {pods} --type=merge -p {{"spec":{{"schedulingGates":[]}}}}"#));

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use futures_util::{StreamExt, stream};
 use nix::mount::{MsFlags, mount, umount};
 use prost::Message;
-use skiff::kubelet::csi::proto::{
+use skiff_kubelet::plugins::{PluginInfo, RegistrationStatus};
+use skiff_volumes::csi::proto::{
     Capabilities, Capability, Enumerated, ExpandRequest, NodeInfo, PublishRequest, ServiceCapability, StageRequest,
     Topology, Unit, VolumeAt, VolumeStats, VolumeUsage,
 };
-use skiff::kubelet::plugins::{PluginInfo, RegistrationStatus};
-use skiff::kubelet::volumes::mounts::is_mounted;
+use skiff_volumes::mounts::is_mounted;
 
 use super::grpc::{self, Reply};
 

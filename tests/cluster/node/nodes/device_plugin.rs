@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use prost::Message;
-use skiff::kubelet::devices::proto::{
+use skiff_cri::plugin::{CallError, Connection, Empty};
+use skiff_kubelet::devices::proto::{
     Access, AllocateResponse, ContainerIds, Device, DeviceList, DeviceSpec, RegisterRequest,
 };
-use skiff::kubelet::plugins::connection::{CallError, Connection, Empty};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

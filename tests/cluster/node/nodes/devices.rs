@@ -6,8 +6,8 @@ use std::path::Path;
 
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use serde_json::{Value, json};
-use skiff::kubelet::devices::cpus::CpuList;
-use skiff::kubelet::devices::proto::{PodList, PodName};
+use skiff_kubelet::devices::cpus::CpuList;
+use skiff_kubelet::devices::proto::{PodList, PodName};
 
 use super::csi::{field, wait_for_pod};
 use super::device_plugin::{Plugin, RESOURCE};

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use prost::Message;
-use skiff::kubelet::dra::proto::{
+use skiff_kubelet::dra::proto::{
     Device, DeviceHealth, DeviceId, HealthReport, PrepareResponse, Prepared, Request, UnprepareResponse, Unprepared,
 };
-use skiff::kubelet::plugins::PluginInfo;
+use skiff_kubelet::plugins::PluginInfo;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use skiff::kubelet::volumes::mounts;
+use skiff_volumes::mounts;
 
 use super::csi::{claimed, field, pod, wait_for_event, wait_for_pod};
 use super::site::Site;

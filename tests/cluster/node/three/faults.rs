@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use skiff::base::clock::SystemClock;
-use skiff::object::Timestamp;
-use skiff::object::tree::json;
+use skiff_base::clock::SystemClock;
+use skiff_object::Timestamp;
+use skiff_object::tree::json;
 
 use super::history::Record;
 use super::lan::Lan;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use skiff::base::rand::{RandRef, SystemRand};
+use skiff_base::rand::{RandRef, SystemRand};
 use skiff_harness::network::{self, ip};
 use skiff_harness::require_root;
 

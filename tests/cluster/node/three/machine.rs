@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
-use skiff::client::remote::RemoteBackend;
-use skiff::object::Timestamp;
+use skiff_client::remote::RemoteBackend;
 use skiff_harness::binary;
 use skiff_harness::command::run;
 use skiff_harness::process::tail;
 use skiff_harness::server::Instance;
 use skiff_harness::wait::Wait;
+use skiff_object::Timestamp;
 
 use super::clock;
 use super::lan::Lan;

@@ -17,11 +17,11 @@ mod workload;
 use std::sync::{Arc, RwLock};
 use std::time::Instant;
 
-use skiff::base::rand::SystemRand;
-use skiff::base::service::Scope;
-use skiff::object::TreePath;
-use skiff::object::tree::json;
+use skiff_base::rand::SystemRand;
+use skiff_base::service::Scope;
 use skiff_harness::setting;
+use skiff_object::TreePath;
+use skiff_object::tree::json;
 
 use faults::{FAULTS, Fault, Trial};
 use history::Record;

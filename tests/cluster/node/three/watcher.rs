@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use skiff::base::service::Scope;
-use skiff::client::Backend;
-use skiff::client::remote::RemoteBackend;
-use skiff::object::{Event, ObjectRef, Reason, TreePath};
+use skiff_base::service::Scope;
+use skiff_client::Backend;
+use skiff_client::remote::RemoteBackend;
+use skiff_object::object::ObjectRef;
+use skiff_object::{Event, Reason, TreePath};
 
 use super::history::{Kind, Record, WatchEvent};
 use super::workload::{NAMESPACE, Servers, is_ours, seen};

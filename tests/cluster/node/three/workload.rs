@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Request;
-use skiff::base::rand::RandRef;
-use skiff::base::service::Scope;
-use skiff::client::remote::{RemoteBackend, read};
-use skiff::object::tree::json;
-use skiff::object::{Tree, TreePath};
+use skiff_base::rand::RandRef;
+use skiff_base::service::Scope;
+use skiff_client::remote::{RemoteBackend, read};
+use skiff_object::tree::json;
+use skiff_object::{Tree, TreePath};
 use skiff_sim::check::history::{Answer, Call, Change, Name, Seen, Want};
 
 use super::history::Record;

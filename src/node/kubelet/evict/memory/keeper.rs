@@ -23,7 +23,7 @@ const UPDATE_PAUSE: Duration = Duration::from_millis(100);
 /// Does nothing on a node without a hard threshold for memory.
 pub(crate) fn start(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>) {
     let hard_bytes = ctx.config.reserved.out_of_reach(&MEMORY, ctx.memory_bytes);
-    if hard_bytes == 0 || !watchdog::is_in_executable() {
+    if hard_bytes == 0 {
         return;
     }
 

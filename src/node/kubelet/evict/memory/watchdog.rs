@@ -9,7 +9,6 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -29,16 +28,13 @@ use crate::node::facts::meminfo;
 use skiff_base::process_stat::ProcessStat;
 
 /// The name by which the executable is called.
-pub(super) const PROGRAM: &str = "skiff-watchdog";
+pub const PROGRAM: &str = "skiff-watchdog";
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 /// For so long after a trigger, the watchdog goes on looking. A trigger for stalls fires only every 2 s.
 const ALERT_TIME: Duration = Duration::from_secs(5);
 /// A runaway is less urgent, and the stall in which the watchdog looks for one may last.
 const RUNAWAY_LOOK_PERIOD: Duration = Duration::from_secs(1);
 const NICENESS: i32 = -20;
-
-/// Another program that uses this library would start itself again instead of a watchdog.
-static IS_IN_EXECUTABLE: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Orders {
@@ -75,20 +71,11 @@ struct Stalls {
     pods: StallMeter,
 }
 
-/// Runs the watchdog if the executable is called by its name. Only a program that calls this in `main` gets a watchdog.
-pub fn run_if_named(name: &std::ffi::OsStr) -> Option<ExitCode> {
-    IS_IN_EXECUTABLE.store(true, Ordering::Relaxed);
-    if name != PROGRAM {
-        return None;
-    }
-
-    let Err(error) = run() else { return Some(ExitCode::SUCCESS) };
+/// The watchdog's process.
+pub fn main() -> ExitCode {
+    let Err(error) = run() else { return ExitCode::SUCCESS };
     send(&mut io::stdout(), &Report::Failed(error.to_string()));
-    Some(ExitCode::FAILURE)
-}
-
-pub(super) fn is_in_executable() -> bool {
-    IS_IN_EXECUTABLE.load(Ordering::Relaxed)
+    ExitCode::FAILURE
 }
 
 fn run() -> io::Result<()> {

@@ -55,7 +55,7 @@ impl Executor {
 
         let lost = errors.iter().find(|error| matches!(error.source, VolumeError::Guard(GuardError::Lost { .. })));
         let missing = errors.iter().filter_map(|error| match &error.source {
-            VolumeError::Guard(GuardError::Lost { path, .. }) => Some(Awaited::new(path.clone())),
+            VolumeError::Guard(GuardError::Lost { path, .. }) => Some(self.ctx.missing_directories.add(path.clone())),
             _ => None,
         });
         self.volumes.missing = missing.collect();
