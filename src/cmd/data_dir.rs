@@ -1,4 +1,4 @@
-//! Keeps other users of the machine out of the data directory.
+//! Opens the data directory, and keeps other users of the machine out of it.
 //!
 //! A directory that existed keeps its mode: it may be the mount point of a disk with other uses, and
 //! `--write-kubeconfig-mode` may share the kubeconfig in it. So its parts are closed one by one, at every start.
@@ -12,9 +12,16 @@ use skiff_base::fs;
 /// The record of crashes, which may be deleted at any time.
 pub const CRASHES: &str = "crashes";
 
-/// Creates the directory if it is missing. `part` is `server` or `agent`, which is created too.
+/// Comes before anything else writes to the directory, and refuses one of a later release.
+pub fn open(data_dir: &Path) -> Result<()> {
+    skiff_host::format::check(data_dir)?;
+    skiff_host::note_older_files(data_dir)
+}
+
+/// Creates the directory if it is missing, and migrates it. `part` is `server` or `agent`, which is created too.
 pub fn prepare(data_dir: &Path, part: &str) -> Result<()> {
     fs::private_dir(&data_dir.join(part)).context("cannot create --data-dir")?;
+    skiff_host::format::migrate(data_dir)?;
 
     // `storage` has the volumes of class local-path, which are writable for everybody.
     let parts = ["server", "agent", "storage"].map(|name| data_dir.join(name));

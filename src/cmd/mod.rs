@@ -86,7 +86,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
 
 fn run_server(flags: ServerFlags, args: Vec<OsString>) -> Result<()> {
     let mut config = flags.read()?;
-    skiff_host::note_older_files(&config.data_dir)?;
+    data_dir::open(&config.data_dir)?;
     if config.witness {
         return Process::of_server(&config).record(|| small_runtime()?.block_on(until_lost(witness::run(config))));
     }
@@ -105,7 +105,7 @@ fn run_server(flags: ServerFlags, args: Vec<OsString>) -> Result<()> {
 
 fn run_agent(flags: AgentFlags) -> Result<()> {
     let config = flags.read()?;
-    skiff_host::note_older_files(&config.data_dir)?;
+    data_dir::open(&config.data_dir)?;
     Process::of_agent(&config).record(|| run_node(disowned::run_agent(config)))
 }
 

@@ -89,3 +89,25 @@ async fn the_first_start_logs_the_next_steps_but_no_token() {
         log().contains("skiff agent --server https://") && !log().contains(token.trim().rsplit(':').next().unwrap())
     );
 }
+
+#[tokio::test]
+async fn a_data_directory_of_a_later_format_is_refused_and_not_changed() {
+    let mut server = Server::start().await;
+    server.administer(&["snapshot", "save"]);
+    server.kill();
+    let data = server.data();
+    assert_eq!(server.read("skiff.format"), "1\n");
+    std::fs::write(data.join("skiff.format"), "999\n").unwrap();
+
+    let listing = || Command::new("find").arg(&data).args(["-printf", "%p %s %T@\n"]).output().unwrap().stdout;
+    let before = listing();
+    let snapshot = data.join("server/snapshots").read_dir().unwrap().next().unwrap().unwrap().path();
+    let restore = format!("snapshot restore {}", snapshot.display());
+    let agent = "agent --server https://127.0.0.1:1 --token t";
+    for command in ["server", "server --cluster-reset", agent, "check server", &restore] {
+        let line = format!("{command} --config /dev/null --data-dir {}", data.display());
+        let (succeeded, said) = Server::skiff(&Vec::from_iter(line.split(' ')));
+        assert!(!succeeded && said.contains("has format 999"), "{command}: {said}");
+        assert_eq!(listing(), before, "{command}");
+    }
+}

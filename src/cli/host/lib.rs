@@ -11,6 +11,7 @@ mod edits;
 mod environment;
 mod erase;
 pub mod foreign;
+pub mod format;
 mod identity;
 mod init;
 mod install;

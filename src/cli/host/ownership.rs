@@ -31,7 +31,7 @@ pub const IMAGES: &str = "agent/images";
 /// A folder with more older files than this is listed as a whole.
 const LISTED_FILES_MAX: usize = 10_000;
 
-const TOP_FILES: [&str; 4] = [PROCESS_LOCK, "process.json", "reserve", "skiff.yaml"];
+const TOP_FILES: [&str; 5] = [PROCESS_LOCK, super::format::FILE, "process.json", "reserve", "skiff.yaml"];
 const SERVER_NAMES: &[&str] = &[
     "agent-token",
     "alerts.json",

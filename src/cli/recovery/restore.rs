@@ -70,7 +70,7 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
     );
 
     let seal = encryption::open(&server_dir, config).await?.seal();
-    let mut pending = lock(&server_dir, &seal)?;
+    let mut pending = lock(data_dir, &seal)?;
     ensure!(
         !pending.existing().is_some_and(State::is_empty),
         "this server has never received the cluster's state: reset another server, or restore a snapshot with --from"
@@ -125,7 +125,7 @@ pub async fn replace_state(
         refuse(choose(mode, Existing::Nothing, authorities, access), source)?;
     }
     eprintln!("[2/3] opening the store in {}", server_dir.display());
-    let mut pending = lock(&server_dir, &seal_for(source, snapshot).await?)?;
+    let mut pending = lock(&source.data_dir, &seal_for(source, snapshot).await?)?;
     let choice = choose(mode, Existing::of(pending.existing(), &snapshot.state), authorities, access);
     refuse(choice, source)?;
 
@@ -207,13 +207,13 @@ pub(super) async fn is_blank(source: &Source, snapshot: &Snapshot) -> Result<boo
         return Ok(true);
     }
     // A founder has its state in the log at first. If the store is locked, the founder is running.
-    let pending = lock(&source.server_dir(), &seal_for(source, snapshot).await?);
+    let pending = lock(&source.data_dir, &seal_for(source, snapshot).await?);
     Ok(pending.is_ok_and(|pending| pending.existing().is_none_or(State::is_empty)))
 }
 
 /// Fails if a store that seemed blank has files that were moved aside, with a state that may be newer than `snapshot`.
 pub(super) async fn refuse_surviving_state(source: &Source, snapshot: &Snapshot) -> Result<()> {
-    let pending = lock(&source.server_dir(), &seal_for(source, snapshot).await?)?;
+    let pending = lock(&source.data_dir, &seal_for(source, snapshot).await?)?;
     ensure!(
         pending.existing().is_none_or(State::is_empty),
         "this server still has a state of the cluster, which may be newer than the snapshot. If the other servers are \
@@ -226,8 +226,9 @@ async fn seal_for(source: &Source, snapshot: &Snapshot) -> Result<SealRef> {
     source.seal(&snapshot.keys, source.rules()?.or(snapshot.keys.rules()?)).await
 }
 
-fn lock(server_dir: &Path, seal: &SealRef) -> Result<PendingReset> {
-    let dir = server_dir.join("db");
+fn lock(data_dir: &Path, seal: &SealRef) -> Result<PendingReset> {
+    skiff_host::format::migrate(data_dir)?;
+    let dir = data_dir.join("server/db");
     Ok(PendingReset::open(&dir, &SystemDisk::shared(), seal, SystemClock::shared(), &*SystemRand::shared())?)
 }
 

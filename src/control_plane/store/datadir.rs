@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
-use super::files::{Disk, aside, quarantine, remove_all};
+use super::files::{Disk, SystemDisk, aside, quarantine, remove_all};
+use super::snapshot;
 use skiff_base::fs::{FileError, private_dir, read_if_exists, remove_if_exists, write_atomic};
 use skiff_base::rand::Rand;
 
@@ -192,10 +193,6 @@ impl DataDir {
         Ok(())
     }
 
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
     /// The file that reserves space for starting on a full disk.
     pub fn reserve(&self) -> PathBuf {
         self.path.join("reserve")
@@ -212,6 +209,24 @@ impl DataDir {
     pub fn checkpoint(&self) -> PathBuf {
         self.path.join("checkpoint")
     }
+}
+
+/// Version 0.1 kept a second copy of the snapshot where the state database is now. It becomes the oldest snapshot, and
+/// is removed like any other when a database is complete.
+pub fn adopt_second_copy(store: &Path) -> Result<(), DataDirError> {
+    let copy = store.join("checkpoint");
+    if !copy.is_file() {
+        return Ok(());
+    }
+
+    let _lock = lock(store)?;
+    let snapshots = store.join("snapshots");
+    make_private(&snapshots)?;
+    let disk = SystemDisk::shared();
+    disk.rename(&copy, &snapshot::path_at(&snapshots, 0))
+        .and_then(|()| disk.sync_dir(&snapshots))
+        .and_then(|()| disk.sync_dir(store))
+        .map_err(|source| cannot("move", &copy, source))
 }
 
 fn holds_data(path: &Path) -> bool {

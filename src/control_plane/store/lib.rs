@@ -59,7 +59,7 @@ pub use self::raft::{Change, ChangeError, LogError, MemberStatus, Members, OpenE
 pub use command::{Action, Command, CommandError, Expect, Outcome, Payload, Write};
 use damage::Damages;
 pub use damage::{Damage, Part, Remedy};
-pub use datadir::DataDirError;
+pub use datadir::{DataDirError, adopt_second_copy};
 pub use etcd::{Endpoint, Etcd, EtcdEntry, EtcdError, EtcdErrorKind, EtcdOptions, External, ExternalError};
 pub use event::{Event, EventKind, EventRef};
 pub use leases::is_election;

@@ -99,6 +99,7 @@ async fn findings_of(command: Vec<OsString>, may_wait: bool) -> Result<Vec<Findi
 fn common(data_dir: &Path, log: &LogSettings) -> Vec<Finding> {
     let mut findings = vec![Finding::Ok("the configuration is valid".into())];
     findings.extend(log.warnings.iter().cloned().map(Finding::Warning));
+    findings.extend(skiff_host::format::check(data_dir).err().map(|error| Finding::Error(format!("{error:#}"))));
     let existing = data_dir.ancestors().find(|dir| dir.exists()).unwrap_or(data_dir);
     findings.extend(match nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK) {
         Ok(()) => Disk::of(existing).map(|disk| machine::disk(existing, &disk)),

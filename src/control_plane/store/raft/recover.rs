@@ -240,7 +240,6 @@ fn load(
     log_base: u64,
     damages: &Damages,
 ) -> Result<Option<(SnapshotState, bool)>, OpenError> {
-    adopt_old_copy(dir, disk);
     let snapshots = snapshot::list(&dir.snapshots());
     let newest = snapshots.first().map_or(0, |path| snapshot::index_of(path));
     let has_snapshot = newest >= log_base && !snapshots.is_empty();
@@ -275,20 +274,6 @@ fn load(
         }
     }
     unreadable.map_or(Ok(None), Err)
-}
-
-/// Older versions kept a second copy of the snapshot where the state database is now: it becomes the oldest snapshot,
-/// and is removed like any other when a database is complete.
-fn adopt_old_copy(dir: &DataDir, disk: &DiskRef) {
-    let (copy, snapshots) = (dir.checkpoint(), dir.snapshots());
-    if !copy.is_file() {
-        return;
-    }
-    let renamed = disk.rename(&copy, &snapshot::path_at(&snapshots, 0));
-    let synced = renamed.and_then(|()| disk.sync_dir(&snapshots)).and_then(|()| disk.sync_dir(dir.path()));
-    if let Err(error) = synced {
-        tracing::warn!(path = %copy.display(), %error, "cannot move the second copy of the snapshot");
-    }
 }
 
 fn genesis(member: u64) -> SnapshotState {

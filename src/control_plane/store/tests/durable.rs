@@ -142,13 +142,11 @@ fn as_before_the_database(dir: &Path) {
 
 #[tokio::test]
 async fn the_second_copy_of_older_versions_is_kept_until_the_database_is_durable() {
-    let damages: [fn(&Path); 4] = [
+    let damages: [fn(&Path); 3] = [
         |_| (),
         |dir| overwrite(&newest_snapshot(dir)),
-        // The conversion was interrupted before, and while the database was written.
-        |dir| std::fs::rename(dir.join("checkpoint"), snapshot::path_at(&dir.join("snapshots"), 0)).unwrap(),
+        // The conversion was interrupted while the database was written.
         |dir| {
-            std::fs::rename(dir.join("checkpoint"), snapshot::path_at(&dir.join("snapshots"), 0)).unwrap();
             std::fs::create_dir_all(dir.join("checkpoint/updating/blobs")).unwrap();
             std::fs::write(dir.join("checkpoint/updating/db"), "half").unwrap();
             overwrite(&newest_snapshot(dir));
@@ -157,6 +155,7 @@ async fn the_second_copy_of_older_versions_is_kept_until_the_database_is_durable
     for damage in damages {
         let fixture = reopened_after(|dir| {
             as_before_the_database(dir);
+            crate::adopt_second_copy(dir).unwrap();
             damage(dir);
         })
         .await;
