@@ -191,7 +191,6 @@ async fn start(
         client_ca: joined.client_ca,
         backend,
         policies: policy::Sources { own: cache.clone(), cluster, follows_pods_on_demand: true },
-        server_predates_policies: joined.server_predates_policies,
         cache,
         config_maps,
         clock,

@@ -73,7 +73,6 @@ pub struct Setup {
     pub cache: Arc<Cache>,
     /// Sources of network policies and of the pods of other nodes.
     pub policies: policy::Sources,
-    pub server_predates_policies: bool,
     /// Knows the ConfigMap of the DNS server.
     pub config_maps: Arc<Cache>,
     pub clock: ClockRef,
@@ -92,7 +91,6 @@ pub fn adopt_children(data_dir: &Path, node: &NodeConfig, log: &LogSettings) -> 
         log_level: log.level.to_string(),
         log_format: log.format.to_string(),
         memory_bytes: node.containment.child_memory_bytes(),
-        parent_port: node.kubelet_port,
     })
 }
 
@@ -168,7 +166,6 @@ impl Setup {
                 table: plan.policy_table.clone(),
                 socket,
                 state_dir: plan.state_dir.clone(),
-                server_predates_policies: self.server_predates_policies,
                 ingress,
                 problems: plan.problems.clone(),
             };

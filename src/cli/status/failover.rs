@@ -3,7 +3,7 @@
 use super::report::Problem;
 use skiff_client::ObjectView;
 use skiff_failover::crowding::{Return, crowded};
-use skiff_failover::lease::{Lease, State, is_known_to};
+use skiff_failover::lease::{Lease, State};
 use skiff_failover::mobility::Lookup;
 use skiff_failover::suspicion::is_silent;
 use skiff_object::ObjectRef;
@@ -37,13 +37,6 @@ fn of_node(node: &ObjectView<Node>) -> Option<Problem> {
             NOT_FAILED_OVER,
             format!("node {name} holds no lease, so its pods that may run only once do not start elsewhere"),
             "skiff was stopped there, or the node could not fence itself. Bring the node back, or remove it.",
-        )),
-        State::Idle if !is_known_to(node) => Some(Problem::warning(
-            NOT_FAILED_OVER,
-            format!(
-                "node {name} runs a version without fail-over, so its pods that may run only once would not start elsewhere"
-            ),
-            "Upgrade the node.",
         )),
         State::Fenced if !is_down => Some(Problem::warning(
             "NodeFenced",

@@ -33,7 +33,7 @@ pub struct Answer {
     sends_alerts: bool,
 }
 
-/// Asks all `members` at once. A member of an earlier release gives no answer.
+/// Asks all `members` at once.
 pub async fn ask(server: &ClusterServer, members: &[Member]) -> Vec<Answer> {
     let answers = join_all(members.iter().map(|member| ask_one(server, member))).await;
     answers.into_iter().flatten().collect()

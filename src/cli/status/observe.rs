@@ -32,7 +32,6 @@ pub async fn sockets(api: &Api, pods: &[ObjectRef], deadline: Instant) -> HashMa
     answers.into_iter().flatten().flatten().collect()
 }
 
-/// `None` also from a node of an earlier release.
 async fn sockets_on(api: &Api, node: &str, pods: Vec<Wanted>, deadline: Instant) -> Option<Vec<(String, Sockets)>> {
     let body = serde_json::to_vec(&pods).ok()?.into();
     let answer = timeout_at(deadline, ask_kubelet(api, node, Method::POST, sockets::PATH, body)).await.ok()?.ok()?;

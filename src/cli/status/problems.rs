@@ -248,7 +248,6 @@ fn of_node(name: &str, node: &ObjectView<Node>, own: Option<&Process>) -> Vec<Pr
     problems.into_iter().map(|problem| problem.about("node", name)).collect()
 }
 
-/// A node of an earlier release publishes nothing, so only its condition tells.
 fn published_by(node: &ObjectView<Node>) -> Vec<Problem> {
     let problems = Published::by(node).into_iter().flat_map(|it| it.problems).take(PUBLISHED_MAX);
     problems

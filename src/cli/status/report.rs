@@ -175,7 +175,7 @@ pub struct Published {
 }
 
 impl Published {
-    /// Returns `None` for a node without problems, and for one of an earlier release.
+    /// Returns `None` for a node without problems, and for an annotation that another version has left.
     pub fn by(node: &ObjectView<Node>) -> Option<Self> {
         let published: Self = serde_json::from_str(node.meta().annotation(NODE_HEALTH)?).ok()?;
         (published.version == node.status.node_info.kubelet_version).then_some(published)

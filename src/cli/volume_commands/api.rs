@@ -102,7 +102,6 @@ impl Api {
         Ok(found)
     }
 
-    /// Also true for the kubelet of an older release.
     pub async fn is_running(&self, node: &str) -> bool {
         self.ask::<Vec<String>>(node, LIST_PATH, &Vec::<String>::new()).await.is_ok()
     }

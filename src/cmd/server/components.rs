@@ -129,7 +129,6 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         client_ca: pki.client_ca.anchors_pem(),
         backend: Arc::new(NodeBackend(backend.clone())),
         policies: policy::Sources { own: cache.clone(), cluster: cache.clone(), follows_pods_on_demand: false },
-        server_predates_policies: false,
         config_maps: cache.clone(),
         cache,
         clock: clock.clone(),

@@ -56,8 +56,6 @@ pub struct Options {
     pub log_format: String,
     /// What a child should stay below. The kernel enforces a higher limit.
     pub memory_bytes: u64,
-    /// A port that every version of the parent listens on. If it opens and nobody adopts a child, an older version runs.
-    pub parent_port: u16,
 }
 
 #[derive(Default)]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -13,14 +12,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, interval};
 
 use super::channel::{self, Frame, Message, Receiver};
-use super::{Endpoint, Entry, Kind, Launch, Options, sandbox};
+use super::{Endpoint, Entry, Kind, Launch, sandbox};
 use skiff_base::host_files;
 use skiff_base::rand::SystemRand;
 use skiff_base::service::{OwnedScope, Scope};
@@ -36,8 +35,6 @@ const DRAIN_MAX: Duration = Duration::from_secs(3600);
 const STOP_MAX: Duration = Duration::from_secs(3);
 /// Only while the child is orphaned or drains.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// In so many checks in a row, the parent's port has to be open. A parent that stops closes it a moment after us.
-const FOREIGN_CHECKS_MIN: u32 = 4;
 const OUTBOX_LEN_MAX: usize = 256;
 
 static OUTBOX: Mutex<Option<mpsc::Sender<Frame>>> = Mutex::new(None);
@@ -85,7 +82,6 @@ pub struct ResidentMemory {
 }
 
 struct Child {
-    options: Options,
     /// The directory of the control socket, to see that it was removed.
     dir: File,
     scope: Scope,
@@ -94,7 +90,6 @@ struct Child {
     parent: Option<Parent>,
     orphaned_at: Instant,
     /// How many checks in a row have found the parent's port open.
-    foreign_checks: u32,
     /// Set while the child drains.
     end_by: Option<Instant>,
 }
@@ -166,8 +161,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
         let service = start(Context { scope: scope.clone(), settings, memory })?;
         let sockets = BTreeMap::new();
         let orphaned_at = Instant::now();
-        let child =
-            Child { options, dir, scope, service, sockets, parent: None, orphaned_at, foreign_checks: 0, end_by: None };
+        let child = Child { dir, scope, service, sockets, parent: None, orphaned_at, end_by: None };
         child.run(control.try_into()?).await
     });
     runtime.shutdown_background();
@@ -214,11 +208,11 @@ impl Child {
                     Ok(frame) => self.handle(frame).await?,
                     Err(_) => {
                         (self.parent, *OUTBOX.lock()) = (None, None);
-                        (self.orphaned_at, self.foreign_checks) = (Instant::now(), 0);
+                        self.orphaned_at = Instant::now();
                     }
                 },
                 _ = checks.tick(), if is_orphan || self.end_by.is_some() => {
-                    if is_orphan && let Some(why) = self.reason_to_end().await {
+                    if is_orphan && let Some(why) = self.reason_to_end() {
                         if self.end_by.is_none() {
                             tracing::info!(pid = std::process::id(), "a child process ends: {why}");
                         }
@@ -294,18 +288,11 @@ impl Child {
     }
 
     /// For an orphan.
-    async fn reason_to_end(&mut self) -> Option<&'static str> {
+    fn reason_to_end(&self) -> Option<&'static str> {
         if rustix::fs::fstat(&self.dir).is_ok_and(|dir| dir.st_nlink == 0) {
             return Some("its control socket was removed");
         }
-        if self.orphaned_at.elapsed() >= ORPHAN_MAX {
-            return Some("skiff has not been running for five minutes");
-        }
-
-        // An older version needs our ports, and we would serve outdated routes in its place.
-        let probe = timeout(CHECK_INTERVAL, TcpStream::connect((Ipv4Addr::LOCALHOST, self.options.parent_port))).await;
-        self.foreign_checks = if matches!(probe, Ok(Ok(_))) { self.foreign_checks + 1 } else { 0 };
-        (self.foreign_checks >= FOREIGN_CHECKS_MIN).then_some("a version of skiff without child processes is running")
+        (self.orphaned_at.elapsed() >= ORPHAN_MAX).then_some("skiff has not been running for five minutes")
     }
 }
 

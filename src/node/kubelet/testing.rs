@@ -178,7 +178,6 @@ fn config_in(dir: &Path) -> Config {
         log_level: String::new(),
         log_format: String::new(),
         memory_bytes: 0,
-        parent_port: 0,
     };
     std::fs::write(dir.join("resolv.conf"), "").unwrap();
 

@@ -64,7 +64,6 @@ pub struct JoinedNode {
     pub server_ca: String,
     pub client_ca: String,
     pub network: NetworkConfig,
-    pub server_predates_policies: bool,
     /// The names of the packaged components that the servers disable.
     pub disabled: BTreeSet<String>,
     pub images: InheritedImages,
@@ -651,7 +650,6 @@ fn joined(config: &AgentSettings, files: &AgentFiles, answer: JoinResponse) -> R
         },
         server_ca: authority,
         client_ca: answer.client_ca,
-        server_predates_policies: answer.network.has_policies.is_none(),
         network: answer.network.into(),
         disabled: answer.disabled,
         images: answer.images,

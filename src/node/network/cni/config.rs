@@ -58,9 +58,6 @@ pub struct Request {
     pub plugin: String,
     #[serde(flatten)]
     pub network: Option<Network>,
-    /// Whether the process that wrote the configuration acknowledges requests at the policy gate.
-    #[serde(default)]
-    pub(super) gate_acks: bool,
     #[serde(default)]
     runtime_config: serde_json::Value,
 }
@@ -175,6 +172,7 @@ impl Failure {
 pub fn conflist(network: &Network) -> serde_json::Value {
     let mut plugin = serde_json::to_value(network).unwrap_or_default();
     plugin["type"] = super::PLUGIN.into();
+    // During a rollback, the plugin is of version 0.5, which expects `ok` from the policy gate only with this.
     plugin["gateAcks"] = true.into();
     plugin["capabilities"][ANNOTATIONS] = true.into();
     plugin["capabilities"][BANDWIDTH] = true.into();
@@ -219,7 +217,6 @@ mod tests {
         let mut plugin = conflist(&network())["plugins"][0].clone();
         plugin["cniVersion"] = "1.0.0".into();
         let request: Request = serde_json::from_value(plugin).unwrap();
-        assert!(request.gate_acks);
         assert_eq!(request.network, Some(network()));
         assert_eq!(
             network().subnets.iter().map(gateway).map(|ip| ip.to_string()).collect::<Vec<_>>(),

@@ -108,7 +108,6 @@ fn add(request: &Request, env: &Env, network: &Network) -> Result<serde_json::Va
             uid: uid.clone(),
             namespace: namespace.unwrap_or_default(),
             ips: addresses.iter().map(IpNet::addr).collect(),
-            wants_ack: request.gate_acks,
         };
         gate::wait(socket, &pod).map_err(Failure::io)?;
     }

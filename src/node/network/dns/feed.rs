@@ -23,7 +23,7 @@ use skiff_object::{Key, ObjectRef, Revision, Tree};
 use skiff_sandbox::{Children, Desired, Endpoint, Entry, Owner, Protocol};
 
 const REASON: &str = "DnsCannotListen";
-/// How long the first answers wait for namespaces and the configuration. Older servers do not let nodes read them.
+/// How long the first answers wait for namespaces and the configuration. Names of Services resolve without them.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Dependencies of the DNS server on a node.

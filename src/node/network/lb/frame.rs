@@ -31,7 +31,7 @@ const CLAIM_BYTES: usize = 17;
 pub enum Claim {
     Held,
     Released,
-    /// Held, and taken from a node that is not Ready. Earlier versions read it as `Held`.
+    /// Held, and taken from a node that is not Ready.
     Seized,
 }
 

@@ -2,7 +2,7 @@
 //! unprotected.
 //!
 //! Each connection to the Unix socket carries one [`StartingPod`] as a line of JSON. The response is `ok` or an error
-//! message. Earlier versions say nothing instead of `ok`, as a process does that is killed.
+//! message. A process that is killed says nothing, and is asked again.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::IpAddr;
@@ -32,19 +32,8 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartingPod {
     pub uid: String,
-    /// Empty from earlier versions.
-    #[serde(default)]
     pub namespace: String,
     pub ips: Vec<IpAddr>,
-    /// Whether both sides know `ok`. During an upgrade, plugin and process may be of different versions.
-    #[serde(default)]
-    pub wants_ack: bool,
-}
-
-impl StartingPod {
-    fn success(&self) -> &'static str {
-        if self.wants_ack { ACK } else { "" }
-    }
 }
 
 /// A waiting pod and the channel that releases it.
@@ -90,13 +79,12 @@ async fn question(stream: &mut tokio::net::UnixStream) -> Option<StartingPod> {
 }
 
 async fn answer(pod: StartingPod, requests: &mpsc::Sender<Waiting>) -> &'static str {
-    let success = pod.success();
     let (done, covered) = oneshot::channel();
     if requests.send((pod, done)).await.is_err() {
         return "skiff is stopping";
     }
     match timeout(ANSWER_LIMIT, covered).await {
-        Ok(Ok(())) => success,
+        Ok(Ok(())) => ACK,
         _ => "the pod's network policies cannot be applied; see skiff's log",
     }
 }
@@ -106,7 +94,7 @@ pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
     let started = Instant::now();
     loop {
         match send_request(path, pod) {
-            Ok(answer) if answer == pod.success() => return Ok(()),
+            Ok(answer) if answer == ACK => return Ok(()),
             Ok(answer) => return Err(answer),
             Err(error) if started.elapsed() > ANSWER_LIMIT => {
                 return Err(format!(
@@ -123,12 +111,17 @@ pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
 fn send_request(path: &Path, pod: &StartingPod) -> io::Result<String> {
     let mut stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT + READ_LIMIT))?;
-    let mut line = serde_json::to_vec(pod)?;
+
+    // During an upgrade, the process may still be of version 0.5, which says `ok` only on request.
+    let mut request = serde_json::to_value(pod)?;
+    request["wants_ack"] = true.into();
+
+    let mut line = serde_json::to_vec(&request)?;
     line.push(b'\n');
     stream.write_all(&line)?;
     let mut answer = String::new();
     BufReader::new(stream).take(REQUEST_BYTES_MAX).read_to_string(&mut answer)?;
-    if answer.is_empty() && pod.wants_ack {
+    if answer.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok(answer)
@@ -139,12 +132,7 @@ mod tests {
     use super::*;
 
     fn pod() -> StartingPod {
-        StartingPod {
-            uid: "u1".into(),
-            namespace: "a".into(),
-            ips: vec!["10.42.0.5".parse().unwrap()],
-            wants_ack: true,
-        }
+        StartingPod { uid: "u1".into(), namespace: "a".into(), ips: vec!["10.42.0.5".parse().unwrap()] }
     }
 
     #[tokio::test]
@@ -164,12 +152,6 @@ mod tests {
             result = Scope::blocking(move || wait(&path, &pod())) => assert_eq!(result, Err("refused".into())),
             () = serve => (),
         }
-    }
-
-    #[test]
-    fn the_plugin_of_an_earlier_version_gets_an_empty_answer() {
-        let pod: StartingPod = serde_json::from_str(r#"{"uid":"u1","ips":[]}"#).unwrap();
-        assert_eq!(pod.success(), "");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

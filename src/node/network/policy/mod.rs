@@ -50,7 +50,7 @@ use skiff_client::cache::Cache;
 use skiff_client::{Change, Snapshot, Subscription};
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE};
 use skiff_object::view::{Node, Pod, servicelb};
-use skiff_object::{Key, ObjectRef, Options, Reason};
+use skiff_object::{Key, ObjectRef};
 
 /// Changes that come within this time go into one transaction.
 const DEBOUNCE: Duration = Duration::from_millis(10);
@@ -87,8 +87,6 @@ pub struct Config {
     pub socket: PathBuf,
     /// Directory of the address allocations.
     pub state_dir: PathBuf,
-    /// Whether the node has joined a server of a version without network policies.
-    pub server_predates_policies: bool,
     /// `None` if the built-in ingress is disabled.
     pub ingress: Option<Ingress>,
     pub problems: Problems,
@@ -138,7 +136,6 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         source_filter: SourceFilter::new(&config),
         name: config.table.as_str().into(),
         node: config.node,
-        server_predates_policies: config.server_predates_policies,
         ingress: config.ingress,
         reporter: Reporter::of_policies(config.problems),
         services,
@@ -158,7 +155,6 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
 
 struct Enforcer {
     node: String,
-    server_predates_policies: bool,
     ingress: Option<Ingress>,
     reporter: Reporter,
     services: NodeServices,
@@ -245,22 +241,19 @@ impl Enforcer {
             return;
         }
         tracing::warn!(
-            "network policies are not known: no server answers, it is too old, or it lacks the ClusterRoleBinding \
+            "network policies are not known: no server answers, or it lacks the ClusterRoleBinding \
              skiff:network-policy, which a restart of the servers restores; the existing rules stay until then"
         );
         let _fault = UNKNOWN.clear_on_drop();
-        if !self.server_predates_policies {
-            UNKNOWN.raise("", "");
-        }
+        UNKNOWN.raise("", "");
         loop {
             tokio::select! {
                 () = &mut known => return,
                 Some((pod, done)) = requests.recv() => {
                     // A static pod must not need a server.
                     let is_static = own.snapshot().pods_on_node(&self.node).iter().all(|it| it.uid() != pod.uid);
-                    let may_start = is_static || (self.server_predates_policies && hides_policies(&cluster).await);
                     self.tracker.starting.push(pod);
-                    if self.tracker.read_allocations().is_ok() && may_start {
+                    if self.tracker.read_allocations().is_ok() && is_static {
                         self.tracker.save();
                         let _ = done.send(());
                     }
@@ -408,13 +401,6 @@ impl Enforcer {
         }
         self.peers.pods()
     }
-}
-
-/// An old server does so until it is upgraded. From any other, the same answer only means that a role is missing.
-async fn hides_policies(cluster: &Cache) -> bool {
-    let one = Options { limit: Some(1), ..Options::default() };
-    let listed = timeout(INITIAL_SYNC_TIMEOUT, cluster.client().list(&NETWORK_POLICY, "", one)).await;
-    matches!(listed, Ok(Err(status)) if status.is(Reason::Forbidden))
 }
 
 /// Waits until a node has other pod CIDRs or addresses, or the ingress or the API may have other addresses. Cancel-safe.

@@ -41,8 +41,7 @@ fn allocations() -> Allocations {
 }
 
 fn at_the_gate() -> Sandboxes {
-    let pod =
-        StartingPod { uid: "u1".into(), namespace: "shop".into(), ips: vec![IP.parse().unwrap()], wants_ack: true };
+    let pod = StartingPod { uid: "u1".into(), namespace: "shop".into(), ips: vec![IP.parse().unwrap()] };
     let mut sandboxes = Sandboxes::default();
     sandboxes.set_allocations(allocations(), &[pod]);
     sandboxes

@@ -147,12 +147,6 @@ fn children_end_when_they_are_not_wanted(site: &mut Site) {
     restart(site);
     site.wait("the end of the ingress", |_| !is_alive(ingress));
     assert!(is_alive(dns));
-
-    // A version without children opens the kubelet's port, and adopts nobody.
-    site.kill(1);
-    let older = Process::spawn(site.command(1, "busybox").args(["httpd", "-f", "-p", "10250"]));
-    site.wait("the end of the DNS server", |_| !is_alive(dns));
-    drop(older);
 }
 
 #[test]
