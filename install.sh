@@ -376,16 +376,19 @@ hand_over() {
 
 installs_itself() { "$binary" install --help >/dev/null 2>&1; }
 
-# Versions without `skiff install` are installed by the script of their release, which gets the arguments.
-run_older_installer() {
-    advice="$found cannot install itself; run the install.sh of its release"
-    [ -n "$version" ] || fail "$advice"
-    [ -f "$staging/install.sh" ] || (download_installer) 2>/dev/null || fail "$advice"
-    ! grep -q '^hand_over()' "$staging/install.sh" || fail "$advice"
+# Prints the major and the minor number of skiff in the version $1, or nothing.
+release_of() { printf '%s\n' "$1" | sed -n 's/.*+skiff\([0-9][0-9]*\.[0-9][0-9]*\).*/\1/p'; }
 
-    # That script finds the download there. The channel may move meanwhile.
-    [ -z "$part" ] || attempt "write to $cache_dir" "free some space" mv "$binary" "$part"
-    SKIFF_INSTALL_VERSION=$version SKIFF_INSTALL_URL=$url sh "$staging/install.sh" "$@"
+# A machine goes back by one release at most, as in src/cli/host/downgrade.rs. The older binary does not know that rule.
+refuse_old_binary() {
+    installed=$(release_of "$("$bin_dir/skiff" --version 2>/dev/null)") wanted=$(release_of "$found")
+    if [ -n "$installed" ] && [ -n "$wanted" ]; then
+        minor=${installed#*.}
+        oldest=${installed%.*}.$((minor > 0 ? minor - 1 : 0))
+        ! is_older "$wanted" "$oldest" ||
+            fail "cannot go back to $found: the oldest release that can follow $installed is $oldest; install $oldest instead"
+    fi
+    installs_itself || fail "$found cannot install itself; choose a later release"
 }
 
 install_runtime() {
@@ -401,7 +404,7 @@ install() {
     check_machine
     begin_staging
     stage_binary
-    installs_itself || { run_older_installer "$@"; return; }
+    refuse_old_binary
     [ -n "$bundle" ] || "$binary" version --output json 2>/dev/null | grep -q '"runtime"' || install_runtime
     hand_over "$@"
 }
@@ -427,21 +430,18 @@ plan_step() {
     check_machine
     begin_staging
     stage_binary
-    installs_itself || { run_older_installer plan "$@"; return; }
+    refuse_old_binary
     shift 2
     export SKIFF_INSTALL_PLAN_STEP="$step"
     hand_over "$@"
     [ "$step" = install ] || [ -z "$part" ] || attempt "write to $cache_dir" "free some space" mv "$binary" "$part"
 }
 
-# The installed binary may be the one that does not work, or too old.
+# The installed binary may be the one that does not work.
 rollback() {
     check_machine
     for binary in "$bin_dir/skiff" "$bin_dir/.skiff/previous/skiff"; do
         if installs_itself; then SKIFF_INSTALL_BIN_DIR=$bin_dir exec "$binary" rollback; fi
-    done
-    for script in "$bin_dir/.skiff/install.sh" "$bin_dir/.skiff/previous/install.sh"; do
-        if [ -f "$script" ] && ! grep -q '^hand_over()' "$script"; then exec sh "$script" rollback; fi
     done
     fail "no previous version is kept in $bin_dir/.skiff; install one with SKIFF_INSTALL_VERSION"
 }

@@ -42,20 +42,19 @@ pub fn upgrade(m: &Machine) {
     m.wait(&format!("! {CHILDREN} | grep -xE '{before}'"));
 }
 
-/// From the binary in `SKIFF_OLD_BINARY`, which has no child processes, to this one and back.
+/// To the previous release in `SKIFF_OLD_BINARY` and back. Each release replaces the children of the other.
 pub fn rollback(m: &Machine) {
     let old = std::env::var_os("SKIFF_OLD_BINARY").map(PathBuf::from);
-    let old = old.expect("SKIFF_OLD_BINARY names a release without child processes; tests/run.sh vm builds one");
+    let old = old.expect("SKIFF_OLD_BINARY names the previous release; tests/run.sh vm builds it");
     m.put(&[&old], "/root/old");
-    // That version cannot install itself.
-    m.put(&[&skiff_harness::sources().join("tests/compat/927ee4ad/install.sh")], "/root/old");
-    let old = format!("SKIFF_INSTALL_BINARY=/root/old/{} sh /root/old/install.sh", old.file_name().unwrap().display());
     let new = format!("sh {RELEASE}/install.sh");
+    let old = format!("SKIFF_INSTALL_BINARY=/root/old/{} {new}", old.file_name().unwrap().display());
 
-    for (command, has_children) in [(&old, false), (&new, true), (&format!("{new} rollback"), false), (&new, true)] {
+    for command in [&old, &new, &format!("{new} rollback"), &new] {
+        let before = m.run(CHILDREN).replace('\n', "|");
         m.run(&format!("{INSTALL} {command}"));
-        m.wait(&format!("{GET} && {LOOK_UP}"));
-        assert_eq!(m.run(&format!("{CHILDREN} || true")).lines().count(), if has_children { 2 } else { 0 });
+        m.wait(&format!("{GET} && {LOOK_UP} && ! {CHILDREN} | grep -xE '{before}'"));
+        assert_eq!(m.run(CHILDREN).lines().count(), 2, "{command}");
     }
 }
 

@@ -51,9 +51,11 @@ pub fn publish(m: &Machine) {
     release::serve(m);
 }
 
-/// From the installer of 927ee4ad, with that release if `SKIFF_LAST_RELEASE` names it, and else with a binary without a runtime.
+/// From a binary without a runtime: the previous release if `SKIFF_OLD_BINARY` names it, and else this one.
+///
+/// The installer of 927ee4ad writes the service's files, as on a machine that only Plans have upgraded since.
 pub fn switch(m: &Machine) {
-    let old = std::env::var_os("SKIFF_LAST_RELEASE").map_or_else(binary, Into::into);
+    let old = std::env::var_os("SKIFF_OLD_BINARY").map_or_else(binary, Into::into);
     m.put(&[&old], "/srv/old");
     provide_image(m);
     let source =
@@ -63,7 +65,7 @@ pub fn switch(m: &Machine) {
 
     let processes = || m.run(WEB_PROCESS);
     let before = processes();
-    for command in ["skiff-install.sh", "skiff-install.sh rollback", "skiff-install.sh rollback"] {
+    for command in ["skiff-install.sh", "skiff rollback", "skiff rollback"] {
         m.run(&format!("{source} {command}"));
         assert_eq!(m.run(CONTAINERD), "/usr/bin/containerd", "{command}");
         assert_eq!((m.wait(PAGE), processes()), ("resolved".into(), before.clone()), "{command}");

@@ -23,7 +23,6 @@ cat >broken <<'END'
 case $* in
 --version) echo skiff v9.0.0+skiff9.0.0 ;;
 install*) exec /usr/local/bin/skiff "$@" ;;
-*--help) echo --ready-file ;;
 server) exec sleep 9999 ;;
 esac
 END

@@ -1,9 +1,8 @@
 //! Starts an installed version, waits until it works, and returns to the previous one if it does not.
 //!
-//! After a rollback the binary may be of any release, so it is asked what it supports.
+//! It never starts a binary that is older than the previous release: see [`downgrade`].
 
 use std::fs;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -20,11 +19,10 @@ use super::options::{Options, Switch};
 use super::processes::{self, wait_until};
 use super::quoting::quote_for_unit;
 use super::service::{Role, Service};
-use super::{leases, overrides, say};
+use super::{downgrade, overrides, say};
 use skiff_base::address::join_host_port;
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
-use skiff_cri::paths::Paths;
 
 /// What shows that the service has started.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,6 +70,12 @@ pub fn activate(attempt: &Attempt, options: &Options) -> Result<()> {
         Failure::NotTheSame(how) => format!("{how} ({}=true accepts that)", Switch::ChangeCluster.variable()),
     };
     if *change != Change::NoReturn && !options.is_on(Switch::SkipRollback) {
+        // The new version may have changed the data already. It may also only be waiting for the other machines.
+        if let Err(refusal) = downgrade::check_binary(&installation.layout.previous().join("skiff")) {
+            attempt.conclude()?;
+            bail!("{cause}, and the new version stays: {refusal}, or upgrade the other machines too; {hint}");
+        }
+
         say(format!("{name}: {cause}; restoring the previous binary and settings"));
         attempt.undo()?;
 
@@ -137,13 +141,8 @@ impl Installation {
             return Err(Failure::NotReady);
         }
 
-        let mut expected = expected.clone();
         if !expected.is_known() {
             return Ok(());
-        }
-        // Of a version without the command, only the files can be compared.
-        if expected.cluster.is_some() && self.output_of(&["kubectl", "--help"]).is_none() {
-            expected.cluster = None;
         }
 
         // Without a ready file, the process may still be starting.
@@ -167,16 +166,11 @@ impl Installation {
 
     /// Restarts the service. Returns whether it became ready in time.
     fn start(&self, awaited: Awaited, wait: Duration) -> bool {
-        self.outwait_leases();
         say(format!("starting {}", self.name));
-        let help = self.output_of(&[self.role.as_str(), "--help"]).unwrap_or_default();
         // The Ready condition in the API outlives a restart, so only this file shows that the new process works.
-        let ready_file = self.ready_file().filter(|_| help.contains("--ready-file"));
+        let ready_file = self.ready_file();
         if let Some(file) = &ready_file {
             let _ = fs::remove_file(file);
-        }
-        if !help.contains("--child-memory-limit") {
-            self.release_children();
         }
 
         // The restored files of an older installer have no unit if systemd was not running then.
@@ -208,45 +202,9 @@ impl Installation {
         }
     }
 
-    /// Keeps a server down until its Leases have run out, if the installed version would not hold them.
-    fn outwait_leases(&self) {
-        let Some(data_dir) = self.data_dir().filter(|_| self.role == Role::Server) else { return };
-        let last = LastProcess::in_dir(&data_dir);
-        let has_store = data_dir.join("server/db/member").exists();
-        let peers = fs::read_to_string(data_dir.join("server/peers.json")).unwrap_or_default();
-        let has_peers = !matches!(peers.trim(), "" | "[]");
-        if !has_store || !last.version.is_some_and(|last| leases::are_at_risk(&last, &self.version(), has_peers)) {
-            return;
-        }
-
-        // The installed binary may have no kubectl. The file of this process may have been replaced.
-        let kubeconfig = format!("--kubeconfig={}", last.kubeconfig.unwrap_or_else(|| self.kubeconfig()).display());
-        let mut kubectl = detached("/proc/self/exe");
-        kubectl.arg0("skiff").args(["kubectl", &kubeconfig, "--request-timeout=5s"]).args(leases::LIST_DURATIONS);
-        let listed = kubectl.output().ok().filter(|output| output.status.success());
-        let pause = leases::pause(listed.as_ref().and_then(|output| str::from_utf8(&output.stdout).ok()));
-
-        if !pause.is_zero() {
-            say(format!(
-                "stopping {} for {} s, until the Leases of leader elections have run out",
-                self.name,
-                pause.as_secs()
-            ));
-            self.init.stop(&self.name);
-            std::thread::sleep(pause);
-        }
-    }
-
     fn ready_file(&self) -> Option<PathBuf> {
         let file = EnvironmentFile::read(&ServiceFiles::of(&self.name).environment).ok()?;
         file.variables().ok()?.remove(READY_FILE).map(PathBuf::from)
-    }
-
-    /// The ingress and DNS outlive the service. A version that cannot adopt them needs their ports, so this ends them with it.
-    fn release_children(&self) {
-        if let Some(data_dir) = self.data_dir() {
-            let _ = fs::remove_dir_all(Paths::of(&data_dir).run.join("children"));
-        }
     }
 
     fn locations(&self) -> Option<Locations> {

@@ -10,7 +10,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use sha2::{Digest, Sha256};
 
 use super::init::InitSystem;
-use super::layout::{Layout, ServiceFiles, entries};
+use super::layout::{Layout, ServiceFiles};
 use super::links;
 use super::options::Linking;
 use super::quoting::{quote, split_words};
@@ -18,7 +18,6 @@ use super::service::Role;
 
 /// In a backup: shell assignments that describe its service.
 const RECORD: &str = "service";
-const BUNDLED_RUNTIME: &str = "runtime";
 
 /// What starting an installation takes. Its settings are not needed, and after an upgrade may not be readable.
 #[derive(Clone, Debug)]
@@ -95,10 +94,6 @@ impl Installation {
         for (name, path) in self.files() {
             restore_file(&backup.join(name), &path).with_context(|| format!("cannot restore {}", path.display()))?;
         }
-        let runtime = self.layout.bundled_runtime();
-        if backup.join(BUNDLED_RUNTIME).is_dir() && !runtime.exists() {
-            link_tree(&backup.join(BUNDLED_RUNTIME), &runtime).context("cannot restore the bundle's runtime")?;
-        }
 
         links::update(&self.layout, self.linking)?;
         self.init.reload()
@@ -112,10 +107,6 @@ impl Installation {
         }
         for (name, path) in self.files().into_iter().filter(|(_, path)| path.is_file()) {
             duplicate(&path, &backup.join(name))?;
-        }
-        // The rollback of an older installer removes the runtime if the backup has none.
-        if self.layout.bundled_runtime().is_dir() {
-            link_tree(&self.layout.bundled_runtime(), &backup.join(BUNDLED_RUNTIME))?;
         }
 
         let Self { name, role, has_node, kubeconfig, .. } = self;
@@ -253,12 +244,4 @@ fn restore_file(copy: &Path, path: &Path) -> io::Result<()> {
     duplicate(copy, &draft)?;
     fs::rename(&draft, path)?;
     sync_parent(path)
-}
-
-fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
-    if !from.symlink_metadata()?.is_dir() {
-        return fs::hard_link(from, to);
-    }
-    fs::create_dir(to)?;
-    entries(from).iter().try_for_each(|entry| link_tree(entry, &to.join(entry.file_name().unwrap_or_default())))
 }

@@ -34,7 +34,6 @@ pub struct Identity {
 #[derive(Default, Deserialize)]
 pub struct LastProcess {
     name: Option<String>,
-    pub version: Option<String>,
     pub kubeconfig: Option<PathBuf>,
 }
 

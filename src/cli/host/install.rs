@@ -19,7 +19,7 @@ use super::layout::{ETC_DIR, Layout, ServiceFiles, entries};
 use super::options::{Options, PlanStep, Switch};
 use super::request::{self, Request};
 use super::service::Service;
-use super::{edits, k3s, links, overrides, ownership, say, templates};
+use super::{downgrade, edits, k3s, links, overrides, ownership, say, templates};
 use skiff_base::fs::{private_dir, read_if_exists, remove_if_exists, write_atomic};
 use skiff_config::host::Locations;
 use skiff_runtime::embedded::Payload;
@@ -181,6 +181,7 @@ fn stage_binary(options: &Options, layout: &Layout, staging: &Staging) -> Result
             layout.bin_dir.display()
         );
     }
+    downgrade::check_binary(&staged)?;
     Ok(staged)
 }
 

@@ -1,12 +1,12 @@
 //! skiff on its machine: installing it as a service, upgrading, rolling back, stopping and removing it.
 //!
-//! The only crate that manages services of systemd and OpenRC. The `install.sh` of releases up to 927ee4ad wrote the
-//! same files by itself, and takes over again after a rollback, so their formats are fixed: see
-//! `docs/development/design/host.md`.
+//! The only crate that manages services of systemd and OpenRC. It reads the files that any release has installed, and the
+//! previous release reads its files after a rollback, so their formats are fixed: see `docs/development/design/host.md`.
 
 mod activation;
 mod attempt;
 mod backup;
+mod downgrade;
 mod edits;
 mod environment;
 mod erase;
@@ -18,7 +18,6 @@ mod install;
 mod k3s;
 mod killall;
 mod layout;
-mod leases;
 mod links;
 pub mod machine;
 #[cfg(test)]

@@ -23,7 +23,7 @@ use skiff_config::host::PROCESS_LOCK;
 
 /// In the data directory: the paths of the older files, each ended by a zero byte.
 ///
-/// In `server` and `agent`: the user's names, one a line. The uninstaller of version 0.3 erases all others there.
+/// In `server` and `agent`: the user's names, one a line, as versions up to 0.5 have listed them.
 pub const OLDER_LIST: &str = ".before-skiff";
 /// In place of a path in that list.
 const FINAL: &[u8] = b".";
@@ -281,7 +281,6 @@ pub fn note_before_installing(data_dir: &Path) -> Result<()> {
     if is_dedicated(data_dir) || data_dir.join(PROCESS_LOCK).exists() || data_dir.join(OLDER_LIST).exists() {
         return Ok(());
     }
-    note_other_names(data_dir)?;
     OlderFiles::find(data_dir).write(data_dir)
 }
 
@@ -304,7 +303,7 @@ pub fn note_older_files(data_dir: &Path) -> Result<()> {
         older.paths.extend(of_installation.paths);
     }
 
-    let written = note_other_names(data_dir).and_then(|()| older.write(data_dir));
+    let written = older.write(data_dir);
     // With nothing to protect, the start itself reports a directory that cannot be written.
     if older.paths.is_empty() { Ok(()) } else { written.context("cannot list the files that --data-dir already has") }
 }
@@ -346,19 +345,6 @@ fn uncertain_in_copy(data_dir: &Path) -> Vec<PathBuf> {
         paths.extend(volumes.filter_map(|volume| Some(folder.path().join(volume.file_name()?))));
     }
     paths
-}
-
-/// After a rollback, an older uninstaller may be the one that runs.
-fn note_other_names(data_dir: &Path) -> Result<()> {
-    for folder in Folder::PARTS.into_iter().filter(|folder| !folder.is_used(data_dir)) {
-        let dir = data_dir.join(folder.path());
-        let names = entries(&dir).into_iter().map(|entry| file_name(&entry).into_owned());
-        let others: String = names.filter(|it| !folder.has_name(it) && it != OLDER_LIST).map(|it| it + "\n").collect();
-        if !others.is_empty() && !dir.join(OLDER_LIST).exists() {
-            write_atomic(&dir.join(OLDER_LIST), others.as_bytes(), 0o644)?;
-        }
-    }
-    Ok(())
 }
 
 /// What has one of skiff's names in its default directory was put there for skiff. A link may lead anywhere, and a

@@ -9,7 +9,7 @@ use super::identity::Identity;
 use super::init::InitSystem;
 use super::layout::Layout;
 use super::options::{Options, Switch};
-use super::{install, request, say};
+use super::{downgrade, install, request, say};
 
 pub fn run(init: InitSystem, options: Options) -> Result<()> {
     options.wait()?;
@@ -21,6 +21,7 @@ pub fn run(init: InitSystem, options: Options) -> Result<()> {
     let staging = Staging::begin(&layout)?;
     install::hide_passwords(&layout)?;
     let installation = Installation::previous(init, layout.clone(), options.linking())?;
+    downgrade::check_binary(&layout.previous().join("skiff"))?;
     let running = if options.is_on(Switch::ChangeCluster) { Identity::default() } else { installation.identity() };
     installation.save(&staging.before(), None).map_err(|error| layout.cannot_write(&error))?;
 

@@ -169,11 +169,11 @@ fi
 {}
 # For when the configuration cannot be read.
 export SKIFF_INSTALL_LAST_DATA_DIR={}
-# A Plan may have installed a version without this command.
+# An upgrade may have installed a binary that does not run.
 for skiff in {installed} {previous}; do
     if "$skiff" {command} --help >/dev/null 2>&1; then exec "$skiff" {command} "$@"; fi
 done
-echo "[skiff] error: the installed skiff does not run or is too old for this script; run its install.sh again" >&2
+echo "[skiff] error: the installed skiff does not run; run its install.sh again" >&2
 exit 1
 "#,
         exports(service),

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
+use super::downgrade;
 use super::init::InitSystem;
 use super::options::Options;
 use super::request;
@@ -40,13 +41,10 @@ pub fn run(init: InitSystem, options: Options, source: Source) -> Result<()> {
     let mut command = match source {
         Source::File(file) => {
             let file = std::path::absolute(file)?;
+            downgrade::check_binary(&file)?;
             let help = Command::new(&file).args(["install", "--help"]).stdin(Stdio::null()).output();
             let help = help.with_context(|| format!("cannot run {}", file.display()))?;
-            ensure!(
-                help.status.success(),
-                "{} cannot install itself; run the install.sh of its release",
-                file.display()
-            );
+            ensure!(help.status.success(), "{} cannot install itself; name the binary of a release", file.display());
 
             let mut command = Command::new(&file);
             command.arg("install").env("SKIFF_INSTALL_BINARY", file);
@@ -59,6 +57,9 @@ pub fn run(init: InitSystem, options: Options, source: Source) -> Result<()> {
                 Release::Version(version) => version,
                 Release::Channel(name) => resolve(&service, &name)?,
             };
+            // The kept script may be of a release that does not check this.
+            downgrade::check_version(&version)?;
+
             let mut command = Command::new(script);
             command.env("SKIFF_INSTALL_VERSION", version);
             command
@@ -102,7 +103,7 @@ fn is_older(one: &str, other: &str) -> bool {
     !other.is_empty() && rank(one) < rank(other)
 }
 
-/// The script of an earlier release prints the address of a mirror as it is.
+/// An upgrade from a file keeps the script of an earlier release, which may print the address of a mirror as it is.
 fn without_passwords(message: &str) -> String {
     let hide = |word: &str| match (word.split_once("://"), word.rsplit_once('@')) {
         (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://{rest}"),

@@ -58,6 +58,8 @@ old_release() {
     sed "s|^release_url=''|release_url='$url'|; s|^release_key=''|release_key='$key'|" "$SOURCES/tests/compat/927ee4ad/install.sh" >site/$1/install.sh
     (cd site/$1; sha256sum * >../sums; mv ../sums sha256sum.txt; openssl dgst -sha256 -sign ../../key -out sha256sum.txt.sig sha256sum.txt)
 }
+# Puts a stand-in of version $1 in place of the installed binary, as the installer of that version would have.
+pretend() { program "$1"; chmod +x "$1"; cp "$1" bin/next; mv bin/next bin/skiff; }
 # Runs a script with nothing but BusyBox, curl and openssl.
 bare() { PATH=$ROOT/tools busybox sh "$@"; }
 install() { binary=$1; shift; SKIFF_INSTALL_BINARY=$binary bare "$SOURCES/install.sh" "$@"; }

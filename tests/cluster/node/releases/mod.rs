@@ -317,30 +317,47 @@ fn the_uninstaller_keeps_what_was_in_its_directories_before() {
 }
 
 #[test]
-fn the_last_release_upgrades_by_its_own_script_and_is_rolled_back_to() {
+fn an_old_release_upgrades_by_its_own_script_and_is_not_returned_to() {
     let m = Machine::start();
-    m.run("old_release v1; SKIFF_INSTALL_VERSION=v1 bare site/v1/install.sh --tls-san 'a b'; release v2; release v3");
-    let script_of = |version: &str| format!("cmp site/{version}/install.sh bin/.skiff/install.sh");
+    let old = "v1+skiff0.2.0";
+    m.run(&format!("old_release {old}; SKIFF_INSTALL_VERSION={old} bare site/{old}/install.sh --tls-san 'a b'"));
+    m.run("release v2; release v3; SKIFF_INSTALL_VERSION=v2 bare bin/skiff-install.sh");
 
-    // The old script installs v2, whose script installs v3.
-    for (command, version) in [
-        ("SKIFF_INSTALL_VERSION=v2 bare bin/skiff-install.sh", "v2"),
-        ("bare bin/skiff-install.sh rollback", "v1"),
-        ("bare bin/skiff-install.sh rollback", "v2"),
-        ("bin/skiff upgrade", "v3"),
-        ("bin/skiff upgrade --to v1", "v1"),
-        ("bare bin/skiff-install.sh rollback", "v3"),
-    ] {
-        m.run(&format!("{command}; {}", script_of(version)));
+    for command in ["bare bin/skiff-install.sh rollback", &format!("bin/skiff upgrade --to {old}")] {
+        m.fails(command, "cannot go back to");
+    }
+    m.fails(&format!("install {old}"), "cannot install itself");
+    assert_eq!(m.read("running"), "v2 server --tls-san a b");
+
+    for (command, version) in [("bin/skiff upgrade", "v3"), ("bare bin/skiff-install.sh rollback", "v2")] {
+        m.run(&format!("{command}; cmp site/{version}/install.sh bin/.skiff/install.sh"));
         assert_eq!(m.read("running"), format!("{version} server --tls-san a b"), "{command}");
     }
-
-    // A Plan leaves the scripts of v3 to the old binary.
-    m.run(". /etc/skiff/skiff-test.env; bare $SKIFF_UPGRADE_COMMAND install v1");
-    assert_eq!(m.read("running"), "v1 server --tls-san a b");
     m.run("bare bin/skiff-uninstall.sh");
     assert_eq!(m.installed_files(), "");
-    m.fails("install v1", "v1 cannot install itself; run the install.sh of its release");
+}
+
+#[test]
+fn a_failed_upgrade_that_skips_a_release_keeps_the_new_version() {
+    let m = Machine::start();
+    m.run("program v0; program v1; install v1; pretend v1+skiff0.4.0");
+
+    m.fails("SKIFF_INSTALL_WAIT_SECS=1 install v0", "the new version stays: cannot go back to skiff v1+skiff0.4.0");
+    m.fails("bin/skiff upgrade v1+skiff0.4.0", "cannot go back to");
+    assert_eq!(m.run("bin/skiff --version"), "skiff v0");
+
+    m.run("install v1");
+    assert_eq!(m.read("running"), "v1 server");
+}
+
+#[test]
+fn the_script_goes_back_by_one_release_at_most() {
+    let m = Machine::start();
+    m.run("for minor in 8 9 10; do program v1+skiff9.$minor.0; done; install v1+skiff9.10.0");
+
+    m.fails("install v1+skiff9.8.0", "the oldest release that can follow 9.10 is 9.9");
+    m.run("install v1+skiff9.9.0");
+    assert_eq!(m.read("running"), "v1+skiff9.9.0 server");
 }
 
 #[test]
@@ -352,7 +369,10 @@ fn the_binary_installs_upgrades_and_removes_itself_without_a_script() {
     m.fails("bin/skiff upgrade", "not installed from a download");
 
     m.fails("program v0; chmod +x v0; SKIFF_INSTALL_WAIT_SECS=1 bin/skiff upgrade v0", "rolled back to skiff v1.");
-    m.run("program v2; chmod +x v2; bin/skiff upgrade v2");
+    // The stand-in has to answer as the same cluster.
+    let uid = m.run("kubectl --kubeconfig data/skiff.yaml get namespace/kube-system -ojsonpath={.metadata.uid}");
+    m.run(&format!(r"program v2; sed -i 's/^\*) exit 2/kubectl*kube-system*) echo {uid} ;; &/' v2"));
+    m.run("chmod +x v2; bin/skiff upgrade v2");
     assert_eq!(m.read("running"), format!("v2 server {flags}"));
     assert_eq!(m.run(&format!("bin/skiff rollback >/dev/null; {version}")), first);
 
