@@ -43,8 +43,7 @@ def problems(pages: list[Path]) -> list[str]:
                 found.append(f"{page}:{number}: {file} has no heading #{anchor}")
 
     listed = {INDEX} | {file for _, file, _ in links(INDEX)}
-    # Files beside the index only lead from the paths that earlier releases print to today's pages.
-    manual = [page for page in pages if INDEX.parent in page.parent.parents]
+    manual = [page for page in pages if INDEX.parent in page.parents]
     found += [f"{INDEX} does not list {page}" for page in manual if page not in listed]
     return found
 
