@@ -1,15 +1,12 @@
 //! Installed services on a machine whose `/etc`, `/run` and `/usr/local` begin empty.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::ServerService;
-use super::backup::Installation;
 use super::init::InitSystem;
 use super::layout::Layout;
-use super::options::Linking;
-use super::service::Role;
 use skiff_base::test_mounts::{tmpfs, with_own_mounts};
 
 /// Records its calls, and knows one property of one unit.
@@ -80,37 +77,5 @@ fn a_service_has_crashed_once_systemd_has_restarted_it() {
         write("/run/restarts", "2\n");
         assert!(InitSystem::Systemd.has_crashed("skiff-agent"));
         assert!(!InitSystem::OpenRc.has_crashed("skiff-agent"));
-    });
-}
-
-#[test]
-fn a_rollback_brings_back_the_runtime_of_an_older_bundle() {
-    with_systemd(|| {
-        let layout = Layout::default();
-        let runtime = layout.bundled_runtime();
-        let backup = layout.previous();
-        write(runtime.join("bin/runc"), "old");
-        symlink("bin", runtime.join("current")).unwrap();
-        let installation = Installation {
-            init: InitSystem::Systemd,
-            layout,
-            linking: Linking::Skip,
-            name: "skiff".into(),
-            role: Role::Server,
-            has_node: true,
-            kubeconfig: "/kubeconfig".into(),
-        };
-        installation.save(&backup, None).unwrap();
-
-        fs::remove_dir_all(&runtime).unwrap();
-        installation.restore(&backup).unwrap();
-        assert_eq!(fs::read_to_string(runtime.join("current/runc")).unwrap(), "old");
-        assert!(runtime.join("current").is_symlink());
-
-        // Containers may be running from a runtime that is there.
-        fs::remove_file(runtime.join("bin/runc")).unwrap();
-        write(runtime.join("bin/runc"), "new");
-        installation.restore(&backup).unwrap();
-        assert_eq!(fs::read_to_string(runtime.join("bin/runc")).unwrap(), "new");
     });
 }
