@@ -1,26 +1,14 @@
 #!/usr/bin/env bash
-# A destination that release 347c822b has written restores whole: its objects, and the newest of its backups, which rsync compares.
-# New backups go into the same repository and count as newer. With RECORD=FILE, the binary writes such an archive instead.
+# A destination that a release has written restores whole: its objects, and the newest of its backups, which rsync compares.
+# New backups go into the same repository and count as newer.
 . "$CHECKS/lib.sh"
+. $here/fixtures.bash
+for_each_release destination.tar.xz
+use_fixed_lab
 . "$CHECKS/backups/backups.bash"
 command -v rsync >/dev/null || broken "rsync is not installed"
-fill() (
-  cd $1 && mkdir -p deep/er && echo newest >note && seq 5000 >'deep/er/a b' && ln 'deep/er/a b' twin && ln -s note link && mkfifo pipe &&
-    chown 1234:5678 twin && chmod 4750 twin && python3 -c 'import os; os.setxattr("note", "user.origin", b"release")' &&
-    chmod 777 . && find . -exec touch -h -d @1700000000 {} +
-)
 
-if [ -n "${RECORD:-}" ]; then
-  site 1
-  filled db n1 older; backup db older
-  fill $(directory_of db) || broken; backup db newer
-  must k create configmap precious --from-literal key=value
-  must on 1 skiff snapshot save --kubeconfig $D/kc
-  lab stop $L 1; rm $STORE/volume-change-*
-  tar -C $STORE -cJf "$RECORD" . && right "recorded $RECORD"
-fi
-
-tar -C $STORE -xJf "$CHECKS/../../compat/347c822b/destination.tar.xz" || broken "cannot unpack the destination"
+unpack_recorded destination.tar.xz $STORE
 find $STORE -type f -not -path '*/locks/*' | sort >$D/recorded
 lab hosts $L 2
 must on 2 skiff restore --step snapshot --token $TOKEN --data-dir $D/2 --node-name n2 "${DESTINATION[@]}"
