@@ -129,22 +129,47 @@ install_from_conda() {
   micromamba create --quiet --yes --prefix "$dir" --channel conda-forge "$2"
 }
 
-# Sets SKIFF_OLD_BINARY, unless it is set, to the last release without child processes.
-build_old_release() {
-  local commit=5553817 sources
-  local dir=$PWD/target/$commit
-  [ -z "${SKIFF_OLD_BINARY:-}" ] || return 0
-  export SKIFF_OLD_BINARY=$dir/skiff
-  [ ! -x "$SKIFF_OLD_BINARY" ] || return 0
+# The release that may run beside this version, and the one before it, whose nodes are refused.
+previous_release=5276e678
+refused_release=fe143239
 
-  echo "building the release $commit; in a clone without that commit, set SKIFF_OLD_BINARY"
+# build_release COMMIT PROFILE VARIABLE: builds that commit's binary, unless it exists, and prints its path. PROFILE is debug or release.
+build_release() (
+  build_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+  binary=$build_dir/$1/$2/skiff
+  [ ! -x "$binary" ] || { echo "$binary"; exit; }
+
+  git=(git -c safe.directory="$PWD")
+  "${git[@]}" cat-file -e "$1^{commit}" 2>/dev/null || {
+    echo "this checkout lacks the commit $1 of an earlier release. In a shallow clone, run 'git fetch --unshallow'." \
+      "Without the history, name the binary of that release in $3." >&2
+    exit 1
+  }
+
+  echo "building the release $1" >&2
   # Outside of the repository, whose workspace and Cargo settings would apply to it.
-  sources=$(mktemp -d)
-  git archive $commit | tar -x -C "$sources" &&
-    (cd "$sources" && cargo build --quiet --locked --release --bin skiff --target-dir "$dir") &&
-    mv "$dir/release/skiff" "$SKIFF_OLD_BINARY"
-  rm -rf "$sources"
-  [ -x "$SKIFF_OLD_BINARY" ]
+  sources=$(mktemp -d) || exit
+  trap 'rm -rf "$sources"' EXIT
+  "${git[@]}" archive "$1" | tar -x -C "$sources" && cd "$sources" || exit
+
+  # `cargo binary` resolves the features as the tests do, and so reuses their compiled dependencies.
+  arguments=(binary)
+  [ "$2" = debug ] || arguments=(build --release --bin skiff)
+  # Cargo keeps workspace crates that go through a wrapper apart, so those of this checkout are neither replaced nor reused.
+  CARGO_BUILD_BUILD_DIR=$build_dir CARGO_TARGET_DIR=$build_dir/$1 RUSTC_WORKSPACE_WRAPPER=/usr/bin/env CARGO_INCREMENTAL=0 \
+    nice -n 19 cargo "${arguments[@]}" --quiet --locked >&2 && echo "$binary"
+)
+
+# build_old_release PROFILE: sets SKIFF_OLD_BINARY, unless it is set.
+build_old_release() {
+  [ -n "${SKIFF_OLD_BINARY:-}" ] || SKIFF_OLD_BINARY=$(build_release $previous_release "$1" SKIFF_OLD_BINARY) || return
+  SKIFF_OLD_BINARY=$(realpath -e "$SKIFF_OLD_BINARY") && export SKIFF_OLD_BINARY
+}
+
+# Sets SKIFF_REFUSED_BINARY, unless it is set.
+build_refused_release() {
+  [ -n "${SKIFF_REFUSED_BINARY:-}" ] || SKIFF_REFUSED_BINARY=$(build_release $refused_release debug SKIFF_REFUSED_BINARY) || return
+  SKIFF_REFUSED_BINARY=$(realpath -e "$SKIFF_REFUSED_BINARY") && export SKIFF_REFUSED_BINARY
 }
 
 # Sets SKIFF_RUNTIME_ROOT, unless it is set, to the programs that a release embeds.

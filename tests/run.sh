@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
 # tests/run.sh - runs the tests, apart from the machine and from an installed skiff. Installs what they need, so run it as root on Debian.
 #
-#   tests/run.sh                   unit tests, API tests, the compatibility check, and clusters with containers
+#   tests/run.sh                   unit tests, API tests, the data and flags of earlier releases, and clusters with containers
 #   tests/run.sh full              that, and then `extra`
-#   tests/run.sh extra             lint, long simulations, more clusters, releases, the dashboard, training, chosen checks and a short soak
+#   tests/run.sh extra             lint, long simulations, more clusters, releases, the dashboard, training, a check of each group,
+#                                  an upgrade from the previous release, which it builds, and a short soak
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
 #   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
 #   tests/run.sh shim              skiff's shim: its unit tests, and a scenario with containers
 #   tests/run.sh coverage          lists the functions that neither `full` nor the checks run; takes two hours
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
-#   tests/run.sh long              what `full` leaves out: checks, 180 rounds of the soak, churn, vm, tutorials; takes hours
+#   tests/run.sh long              what `full` leaves out: all checks, 180 rounds of the soak, churn, vm, tutorials; takes hours
 #   tests/run.sh vm [STEP]...      the installation on emulated Debian machines: these steps and what they need, or all, in 90 minutes
 #   tests/run.sh tutorials         the commands of docs/tutorials on emulated machines; with names of pages, only those
 #   tests/run.sh checks [GROUP]... the acceptance checks in tests/cluster/checks
@@ -17,7 +18,8 @@
 #   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
 #
 # SKIFF_BINARY names a binary to test instead of building one; quick, lint and coverage ignore it. SKIFF_RUNTIME_SHIM names a
-# build of skiff's shim for all nodes on this machine.
+# build of skiff's shim for all nodes on this machine. SKIFF_OLD_BINARY names a binary of the previous release, and
+# SKIFF_REFUSED_BINARY one of the release before that; without them, they are built from the repository's history.
 #
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it,
 # and listed before that line: SKIFF_UPSTREAM names its folder, and they then fail without it (see CONTRIBUTING.md).
@@ -43,7 +45,7 @@ trap 'rm -rf "$reports"; give_back_target' EXIT
 # With a trap, bash waits until the running command has cleaned up.
 trap 'trap - INT; kill -INT $$' INT
 # What failed or was skipped is repeated at the end, since a long log is often cut.
-touch "$reports"/{notices,stages,times}
+touch "$reports"/{jobs,notices,stages,times}
 
 # stage NAME COMMAND...: notes the time of the command, and below it the parts that it has reported.
 stage() {
@@ -54,6 +56,10 @@ stage() {
   : >"$reports/stages"
 }
 finish() {
+  if [ -s "$reports/jobs" ]; then
+    say "the slowest tests, in seconds"
+    sort -rn "$reports/jobs" | sed -n 1,15p
+  fi
   say "the time of each stage; indented ones ran beside each other"
   cat "$reports/times"
   echo
@@ -124,7 +130,6 @@ build() {
 }
 
 extra_tests() {
-  must install_packages "${acme_packages[@]}"
   must install_browser
   must install_current_kubectl
   suite extra
@@ -133,7 +138,6 @@ extra_tests() {
 checks() {
   local targets=("$@") chosen
   [ "${targets[0]:-}" != -j ] || targets=("${targets[@]:2}")
-  [ "${targets[0]:-}" != --share ] || targets=("${targets[@]:3}")
   chosen=${targets[*]:-pressure dashboard acme copies health homelab}
 
   must install_current_kubectl
@@ -146,16 +150,39 @@ checks() {
   if [[ $chosen = *copies* || $chosen = *backups* ]]; then must install_packages "${copies_packages[@]}"; fi
   if [[ $chosen = *copies* ]]; then must install_from_conda helm kubernetes-helm; fi
   if [[ $chosen = *homelab* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
+  count_checks run_checks "$@"
+}
+
+run_checks() { isolated env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"; }
+# Like `count`, for a command that runs checks.
+count_checks() {
   must has_disk_space
-  count isolated env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
+  count "$@"
   grep -aE '^(WRONG|BROKEN|skip) ' "$reports/log" >>"$reports/notices"
+  sed -nE 's/^[A-Za-z]+ +([^ ]+) \(([0-9]+) s\):.*/\2 \1/p' "$reports/log" >>"$reports/jobs"
+}
+
+# The checks mostly wait, and leave time for the compiler. Ctrl-C ends a pipeline, but no background job.
+beside_the_old_build() { build_old_release debug >&2 | "$@"; }
+# Runs the checks of chosen.txt. Those that need the previous release come last, when it has been built.
+chosen_checks() {
+  local files of_one_version of_two_versions
+  mapfile -t files < <(sed -n 's|^[a-z].*|tests/cluster/checks/&.sh|p' tests/cluster/checks/chosen.txt)
+  mapfile -t of_one_version < <(grep -L SKIFF_OLD_BINARY "${files[@]}")
+  mapfile -t of_two_versions < <(grep -l SKIFF_OLD_BINARY "${files[@]}")
+
+  must install_packages "${acme_packages[@]}" chromium
+  must install_current_kubectl
+  stage "chosen checks, beside the build of the previous release" count_checks beside_the_old_build run_checks "${of_one_version[@]}"
+  must build_old_release debug
+  stage "chosen checks with the previous release" count_checks run_checks "${of_two_versions[@]}"
 }
 
 is_step() { grep -qF "step(\"$1\"," tests/machine/scenarios.rs || { echo "tests/machine/scenarios.rs has no step '$1'" >&2; false; }; }
 machines() {
   # Steps that make releases read the licences of all crates.
   must cargo fetch --quiet --locked
-  if [ $# = 0 ] || [[ $* = *children_rollback* ]]; then must build_old_release; fi
+  if [ $# = 0 ] || [[ $* = *children_rollback* ]]; then must build_old_release release; fi
   if [ $# = 0 ] || [[ $* = *embedded* ]]; then
     must fetch_runtime
     must shim_cargo fetch --quiet --locked
@@ -236,6 +263,7 @@ all | full | extra)
     stage lint lint
     stage "extra tests" extra_tests
     stage soak short_soak
+    chosen_checks
   fi ;;
 coverage)
   stage coverage coverage ;;
@@ -265,6 +293,8 @@ vm)
 long)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
+  must build_old_release release
+  must build_refused_release
   SKIFF_DYNAMIC_BIN=$(unoptimized) checks
   # Three consecutive seeds cover all layouts.
   first_seed=$RANDOM
@@ -279,6 +309,8 @@ tutorials)
   stage tutorials tutorials "${@:2}" ;;
 checks)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
+  # Whoever brings a binary may have no compiler. Without an earlier release, the checks that need it are skipped.
+  if [ -z "${SKIFF_BINARY:-}" ] && [[ $# = 1 || $* =~ releases|balancers|rotation ]]; then must build_old_release debug; fi
   use_binary unoptimized
   stage checks checks "${@:2}" ;;
 soak | churn)

@@ -1,4 +1,4 @@
-# Runs all acceptance checks, of which the workflow for pull requests runs a share.
+# Runs all acceptance checks, of which the workflow for pull requests runs those in chosen.txt.
 name: acceptance checks
 on:
   schedule:
@@ -16,6 +16,9 @@ jobs:
       options: --privileged --init --volume /tmp --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The tests build the previous release.
+          fetch-depth: 0
       - uses: azure/setup-helm@v4
       - name: Install the tools
         run: |

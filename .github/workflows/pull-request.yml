@@ -18,6 +18,9 @@ jobs:
       options: --privileged --init --volume /tmp --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The tests build the previous release.
+          fetch-depth: 0
       - name: Install the tools
         run: |
           apt-get update

@@ -35,7 +35,10 @@ UPSTREAM = Path(os.environ.get("SKIFF_UPSTREAM") or "target/upstream")
 def default() -> Iterator[Job]:
     yield from end_to_end()
     yield script("compatibility", "tests/compat/check.py", binary())
-    yield script("tools", "python3", "-B", "-m", "unittest", "discover", "tests/runner")
+    for name in "agent-starts-its-pods-offline", "members-form-a-quorum", "destination-restores-whole":
+        yield check("compatibility", f"releases/recorded-{name}")
+    for folder in "tests/runner", "tests/compat":
+        yield script("tools", "python3", "-B", "-m", "unittest", "discover", folder)
     yield script("tools", "python3", "-B", "tools/lab/test_isolate.py")
     yield script("tools", "env", "--chdir=tests/upstream", "python3", "-Bm", "unittest", "comparison.test_frame", "comparison.test_judge")
     yield script("tools", "tests/cluster/soak/test_rules.py")
@@ -52,14 +55,6 @@ def extra() -> Iterator[Job]:
     yield from slow_clients()
     list(cargo.build(*SHIM))
     yield from shim_scenarios()
-
-    # The acceptance checks that cover most of volume backups, moves and automatic certificates.
-    yield check("backups/bucket-and-token-restore-a-site")
-    yield check("backups/volumes-move-between-agents-behind-nat")
-    yield check("copies/move-and-clone-keep-extended-attributes")
-    yield check("acme/agent-answers-http-01")
-    yield check("acme/wildcard-by-rfc-2136")
-    yield check("install/build-sets-up-rust")
 
 
 def quick() -> Iterator[Job]:
@@ -104,7 +99,7 @@ def shim_units() -> Iterator[Job]:
 def shim_scenarios() -> Iterator[Job]:
     program = os.environ.get("SKIFF_RUNTIME_SHIM") or str(SHIM_TARGET / "debug/containerd-shim-runc-v2")
     for name in "node/shim-serves-containers", "node/build-from-source-brings-the-shim":
-        yield check(name, SKIFF_RUNTIME_SHIM=program)
+        yield check("shim", name, SKIFF_RUNTIME_SHIM=program)
 
 
 def rust_tests(programs: Iterable[cargo.Program], is_chosen: Callable[[str], object]) -> Iterator[Job]:
@@ -141,9 +136,9 @@ def script(stage: str, *command: str) -> Job:
     return Job(stage, " ".join(command), list(command), priority=2)
 
 
-def check(name: str, **variables: str) -> Job:
+def check(stage: str, name: str, **variables: str) -> Job:
     command = ["tests/cluster/checks/run", f"{name}.sh"]
-    return Job("chosen checks", name, command, variables=variables | {"SKIFF_BIN": binary()}, slots=2, priority=1)
+    return Job(stage, name, command, variables=variables | {"SKIFF_BIN": binary()}, slots=2, priority=1)
 
 
 def binary() -> str:

@@ -63,7 +63,7 @@ def status_of(host: Host) -> Json:
 
 
 def problems_of_workloads(report: Json) -> list[Json]:
-    """Agents and old releases examine none."""
+    """Agents examine none."""
     return list((report.get("workloads") or {}).get("problems", []))
 
 

@@ -206,7 +206,7 @@ def parse() -> argparse.Namespace:
         "--old-binary",
         type=Path,
         default=os.environ.get("SKIFF_OLD_BINARY") or None,
-        help="create the cluster with this release, and upgrade it first; default: $SKIFF_OLD_BINARY",
+        help="create the cluster with the previous release, and upgrade it first; default: $SKIFF_OLD_BINARY",
     )
     options = parse_options(parser)
     if options.backups and options.old_binary:

@@ -14,7 +14,7 @@ SETTINGS = re.compile(r"(SKIFF|K3S|INSTALL_K3S|KUBERNETES|HELM|AWS|RESTIC|CONTAI
 PROXIES = re.compile(r"(https?|all|no)_proxy", re.IGNORECASE)
 # These configure tests and builds. Add the variable of a new test here.
 OF_TESTS = re.compile(
-    r"""SKIFF_( BIN | BINARY | DYNAMIC_BIN | OLD_BINARY | RUNTIME_(ROOT|SHIM|SUITE) | RESTIC | KINE | MOTO_PYTHON
+    r"""SKIFF_( BIN | BINARY | DYNAMIC_BIN | (OLD|REFUSED)_BINARY | RUNTIME_(ROOT|SHIM|SUITE) | RESTIC | KINE | MOTO_PYTHON
               | UPSTREAM | REGENERATE | CASES | SEEDS? | WORKER_SEEDS | SERVER_(KILLS|PORTS) | GIT_COMMIT
               | (BOARD|BUILD|COVERAGE|CRASH|POWER|TRIAL|VM)_.* )""",
     re.VERBOSE,

@@ -4,7 +4,7 @@
 . "$CHECKS/lib.sh"
 . "$CHECKS/servers/servers.bash"
 OLD=${SKIFF_OLD_BINARY:-}; NEW=$SKIFF_BIN
-[ -x "$OLD" ] && "$OLD" server --help | grep -q -- --control-plane-vip || skipped "SKIFF_OLD_BINARY names no release with floating addresses"
+[ -x "$OLD" ] || skipped "set SKIFF_OLD_BINARY to the previous release"
 # The pool addresses of the agent that is cut off for 4 s come back within this time too.
 PAUSE_SECS_MAX=$((8 * SLOWDOWN))
 flags=(--control-plane-vip 198.18.0.10 --servicelb-pool 198.18.0.200-198.18.0.203)

@@ -2,7 +2,7 @@
 # The release $SKIFF_OLD_BINARY writes a destination. This build restores the site from it byte for byte, and does so again
 # after it has rotated the token and the CAs.
 . "$CHECKS/lib.sh"
-[ -x "${SKIFF_OLD_BINARY:-}" ] || skipped "set SKIFF_OLD_BINARY to a release of version 0.4"
+[ -x "${SKIFF_OLD_BINARY:-}" ] || skipped "set SKIFF_OLD_BINARY to the previous release"
 . "$CHECKS/backups/backups.bash"
 use() { export SKIFF_BIN=$1; ln -sf "$1" $D/bin/skiff; }
 owner() { on $host env SKIFF_DATA_DIR=$D/$host skiff "$@" --kubeconfig "${LAB_KUBECONFIG:-$D/kc}"; }
@@ -23,7 +23,7 @@ site 1 --secrets-encryption
 [ /proc/$(pid)/exe -ef "$SKIFF_OLD_BINARY" ] || broken "the server does not run the earlier release"
 must k create secret generic kept --from-literal word=word
 for claim in idle busy; do filled $claim n1 $claim; write $claim; backup $claim $claim; done
-# The earlier release only seals the same key with the new token.
+# The backups are from before this rotation, so the restore needs the key that the earlier release has kept for them.
 TOKEN=second-token-second; must owner token rotate --new-token $TOKEN
 lose_site
 
