@@ -6,6 +6,7 @@ use http::Method;
 
 use skiff_admin as admin;
 use skiff_admin::table::table;
+use skiff_base::version::Skew;
 use skiff_cluster::cluster::{AWAY_MS, MEMBERS, MemberSelector, MemberView, PROMOTE, REMOVE};
 use skiff_config::flags::{AdminFlags, MemberCommand, MemberFlags};
 
@@ -36,6 +37,7 @@ const ROLE: Column = ("ROLE", |it| {
 });
 const STATE: Column = ("STATE", |it| {
     let state = match (it.is_restoring, it.heard_ago_ms) {
+        _ if it.is_refused => "refused",
         (true, _) => "restoring",
         (false, Some(ms)) if ms < AWAY_MS => "up",
         (false, _) => "down",
@@ -86,6 +88,9 @@ fn warnings(members: &[MemberView]) -> Vec<String> {
     }
     if members.iter().all(|it| !it.is_leader) {
         warnings.push("no leader: start more than half of the voting servers".to_owned());
+    }
+    for member in members.iter().filter(|it| it.is_refused).map(|it| &it.member) {
+        warnings.extend(Skew::with_version(&member.version).map(|skew| format!("{} is refused: {skew}", member.name)));
     }
     warnings
 }

@@ -12,6 +12,7 @@ use super::report::{
 };
 use skiff_base::health;
 use skiff_base::service::status as tasks;
+use skiff_base::version::Skew;
 use skiff_client::ObjectView;
 use skiff_cluster::certificate::list::Validity;
 use skiff_failover::suspicion;
@@ -129,7 +130,11 @@ pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
         problems.push(no_leader(servers));
     }
 
-    for Server { name, address, .. } in servers.iter().filter(|server| server.state == ServerState::Down) {
+    for Server { name, address, version, .. } in servers.iter().filter(|server| server.state == ServerState::Down) {
+        if let Some(skew) = Skew::with_version(version) {
+            problems.push(refused_version("ServerDown", "server", name, skew).about("server", name));
+            continue;
+        }
         let message = format!("server {name} does not respond at {address}");
         let remedy = format!("Run `skiff status` on {name}. If it is gone for good: `skiff member remove {name}`.");
         problems.push(Problem::error("ServerDown", message, remedy).about("server", name));
@@ -144,6 +149,12 @@ pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
         problems.push(Problem::warning("VersionSkew", message, "Upgrade the remaining servers, one at a time."));
     }
     problems
+}
+
+/// The version is the last one that the machine has reported. It may have been switched off since.
+fn refused_version(reason: &str, role: &str, name: &str, skew: Skew) -> Problem {
+    let message = format!("{role} {name} is refused for its version");
+    Problem::error(reason, message, format!("Upgrade it, because {skew}."))
 }
 
 pub fn no_leader(servers: &[Server]) -> Problem {
@@ -217,7 +228,9 @@ fn row(name: &str, node: &Node) -> NodeRow {
 fn of_node(name: &str, node: &ObjectView<Node>, own: Option<&Process>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let ready = node.condition("Ready");
-    if !node.is_ready() {
+    if let Some(skew) = Skew::with_version(&node.status.node_info.kubelet_version).filter(|_| !node.is_ready()) {
+        problems.push(refused_version("NodeNotReady", "node", name, skew));
+    } else if !node.is_ready() {
         let since = ready.and_then(|it| it.last_transition_time).map(|time| format!(" since {time}"));
         let why = ready.map_or("it has not reported yet".to_owned(), |it| shortened(&it.message));
         let message = format!("node {name} is not Ready{}: {why}", since.unwrap_or_default());

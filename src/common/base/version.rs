@@ -25,6 +25,9 @@ pub const KUBERNETES: &str = kubernetes!();
 /// The version that clients see: that of Kubernetes, then that of skiff.
 pub const VERSION: &str = concat!(kubernetes!(), "+skiff", env!("CARGO_PKG_VERSION"));
 
+/// The HTTP header in which servers, and agents since 0.6, send their [`VERSION`].
+pub const HEADER: &str = "x-skiff-version";
+
 /// A release of skiff, such as 0.6. Its patch versions do not differ in what they send or store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release {
@@ -65,6 +68,31 @@ impl fmt::Display for Release {
     }
 }
 
+/// Two releases that cannot mix. Both sides of a connection word the remedy alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "skiff {older} and skiff {newer} cannot run in one cluster: install {} on the machines with {older} first, or \
+     upgrade all machines to {newer} together",
+    newer.previous()
+)]
+pub struct Skew {
+    older: Release,
+    newer: Release,
+}
+
+impl Skew {
+    /// Returns `None` if `other` can mix with this program.
+    pub fn with(other: Release) -> Option<Self> {
+        let own = Release::CURRENT;
+        (!own.can_mix(other)).then(|| Self { older: own.min(other), newer: own.max(other) })
+    }
+
+    /// As [`Skew::with`], for a [`VERSION`]. The rule does not apply to other programs, such as upstream's kubelet.
+    pub fn with_version(version: &str) -> Option<Self> {
+        Release::of(version).and_then(Self::with)
+    }
+}
+
 /// Returns the major and the minor number of a version such as `v1.36.2`.
 pub fn major_and_minor(version: &str) -> Option<(u64, u64)> {
     let mut parts = version.trim_start_matches('v').split('.');
@@ -94,6 +122,13 @@ mod tests {
         for other in ["", "v1.36.2", "v1.36.2+k3s1", "v1.36.0+skiff1"] {
             assert_eq!(Release::of(other), None, "{other}");
         }
+    }
+
+    #[test]
+    fn a_refusal_names_the_release_to_install_first() {
+        let text = Skew { older: Release::new(0, 3), newer: Release::new(0, 6) }.to_string();
+        assert!(text.contains("install 0.5 on the machines with 0.3 first"), "{text}");
+        assert_eq!((Skew::with_version(VERSION), Skew::with_version("v1.30.0+k3s1")), (None, None));
     }
 
     #[test]

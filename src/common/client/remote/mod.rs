@@ -30,6 +30,7 @@ use connect::Connector;
 use reply::Lines;
 use request::Wire;
 use skiff_base::address;
+use skiff_base::version;
 use skiff_object::node_sync::SYNC;
 use skiff_object::{Answer, Call, Reason, Status, Verb};
 use skiff_transport::{self as transport, Route};
@@ -191,8 +192,11 @@ impl RemoteBackend {
     }
 
     async fn exchange(&self, call: &Call, wire: Wire) -> Result<Response<Incoming>, Undelivered> {
-        let mut request =
-            Request::builder().method(wire.method).uri(wire.path).header(header::ACCEPT, "application/json");
+        let mut request = Request::builder()
+            .method(wire.method)
+            .uri(wire.path)
+            .header(header::ACCEPT, "application/json")
+            .header(version::HEADER, HeaderValue::from_static(version::VERSION));
         if !wire.content_type.is_empty() {
             request = request.header(header::CONTENT_TYPE, wire.content_type);
         }

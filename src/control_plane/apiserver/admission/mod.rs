@@ -21,6 +21,7 @@ mod mountable_secrets;
 pub mod mutation;
 mod namespace;
 pub mod node_restriction;
+mod node_version;
 mod phases;
 mod plugin;
 mod pod_resize;
@@ -115,6 +116,7 @@ static PLUGINS: &[PluginEntry] = {
         ),
         row("ServiceAccount", &service_account::ServiceAccount, on(&[Create], PODS), on(&[Create, Update], PODS)),
         row("NodeRestriction", &node_restriction::NodeRestriction, on(&[Create, Update], ALL), on(&[Delete], ALL)),
+        row("", &node_version::NodeVersion, on(&[Create, Update], &["nodes"]), NEVER),
         row("TaintNodesByCondition", &taint_nodes::TaintNodesByCondition, on(&[Create], &["nodes"]), NEVER),
         row(
             "AlwaysPullImages",

@@ -13,6 +13,7 @@ mod priority;
 mod quorum;
 pub mod request_id;
 pub mod revocation;
+mod skew;
 pub mod timeout;
 
 use std::pin::pin;
@@ -71,6 +72,7 @@ pub async fn guard<F: Future<Output = Answer>>(
         return Ok(rejection);
     }
     authentication::layer(api, progress, request.headers_mut()).await?;
+    let watching_node = skew::check(api, progress, request.headers())?;
 
     // Innermost first. Authorization may call a webhook, so it needs a seat and counts against the timeout.
     let authorized = pin!(async {
@@ -87,5 +89,9 @@ pub async fn guard<F: Future<Output = Answer>>(
         }
     });
     let seated = pin!(priority::layer(api, progress, current));
-    timeout::layer(api, progress, seated).await.map(|answer| revocation::layer(progress, answer))
+    let answer = revocation::layer(progress, timeout::layer(api, progress, seated).await?);
+    Ok(match watching_node {
+        Some(node) => skew::end_when_refused(api, node, answer),
+        None => answer,
+    })
 }

@@ -202,6 +202,11 @@ pub fn layer(progress: &RequestState, answer: Answer) -> Answer {
     answer.map(|body| Body::new(RevocableBody { body, ended: Some(credential.ended()), is_watch }))
 }
 
+/// Ends the response to a watch when `ended` returns.
+pub(super) fn end_watch(answer: Answer, ended: BoxFuture<'static, ()>) -> Answer {
+    answer.map(|body| Body::new(RevocableBody { body, ended: Some(Box::pin(rarely(ended))), is_watch: true }))
+}
+
 fn fingerprint(user: &str, token: &str, certificates: &[CertificateDer<'_>]) -> Fingerprint {
     let mut digest = Sha256::new();
     for part in [user.as_bytes(), token.as_bytes()].into_iter().chain(certificates.iter().map(|der| &der[..])) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::agents;
-use crate::cluster::{ClusterServer, Member, parse_body};
+use crate::cluster::{ClusterServer, Feature, Member, parse_body};
 use skiff_apiserver::answer::read_body;
 use skiff_apiserver::extension::Reply;
 use skiff_base::error::ErrorChain;
@@ -55,7 +55,7 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     static ROTATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let request = parse_body(&read_body(body).await?)?;
     let _rotating = ROTATING.lock().await;
-    server.check_rotation()?;
+    server.require(Feature::ROTATION)?;
     let is_finish = matches!(request, RotateCaRequest::Finish);
     let (pki, now_secs) = (server.pki.clone(), server.api.now().as_secs());
     let (files, is_generated) = Scope::blocking(move || next_files(&pki, request, now_secs)).await.map_err(conflict)?;

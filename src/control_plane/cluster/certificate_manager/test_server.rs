@@ -31,6 +31,7 @@ pub struct TestServer {
     /// Each request for `/slow` waits for a permit.
     pub permits: Semaphore,
     pub is_asked_slowly: AtomicBool,
+    pub version: parking_lot::Mutex<&'static str>,
 }
 
 impl TestServer {
@@ -40,7 +41,8 @@ impl TestServer {
         let endpoint = Endpoint { host: "127.0.0.1".into(), port: listener.local_addr().unwrap().port() };
         let clients = ChainVerifier::new(pki.client_ca.anchors()).unwrap();
         let (permits, is_asked_slowly) = (Semaphore::new(0), AtomicBool::new(false));
-        let server = Arc::new(Self { pki: pki.clone(), clients, join, permits, is_asked_slowly });
+        let version = skiff_base::version::VERSION.into();
+        let server = Arc::new(Self { pki: pki.clone(), clients, join, permits, is_asked_slowly, version });
         let config = tls::server_config(pki.serving.current().clone(), &[pki.client_ca.der()]).unwrap();
         serve(server.clone(), listener, config, Limits::authenticating(PER_SOURCE_DEFAULT), scope);
         (server, endpoint)
@@ -49,6 +51,7 @@ impl TestServer {
     async fn reply(&self, request: Request, peer: &Peer) -> Answer {
         match request.uri().path() {
             "/open" => text(200, "ok"),
+            "/version" => text(200, format!(r#"{{"gitVersion": "{}"}}"#, *self.version.lock())),
             "/v1-skiff/cacerts" => text(200, self.pki.server_ca.pem().to_owned()),
             "/v1-skiff/node" => {
                 let body = read_body_up_to(request.into_body(), 1 << 20).await.unwrap();

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::{Member, SERVER, peer_discovery};
+use super::{Member, SERVER, peer_discovery, version};
 use crate::join::ClusterNetwork;
-use crate::join::agent::{JoinError, ask_as, saved_password};
+use crate::join::agent::{JoinError, SKEW_RETRY, ask_as, saved_password};
 use crate::settings::MemberSettings;
 use crate::{datastore, encryption, founding};
 use skiff_base::fs;
@@ -125,6 +125,12 @@ async fn fetch(config: &MemberSettings, folder: &Path) -> Result<JoinedCluster> 
             Ok(answer) => {
                 let given: JoinServerResponse =
                     serde_json::from_slice(&answer).context("unexpected response from the server")?;
+                // An older cluster would add this server, which then refuses all its messages.
+                if let Some(skew) = version::skew_with_all(&given.members) {
+                    tracing::error!("cannot join the cluster yet: {skew}");
+                    tokio::time::sleep(SKEW_RETRY).await;
+                    continue;
+                }
                 // Before the keys are stored: a later start without --server would found a cluster with them.
                 if config.runs_node {
                     (config.check_network)(&given.network.clone().into())?;

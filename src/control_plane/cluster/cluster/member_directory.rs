@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::{Member, MemberView, hex};
+use super::{Member, MemberView, hex, version};
 use skiff_object::kind::NODE;
 use skiff_object::tree::{from_tree, json, to_tree};
-use skiff_object::{GroupResource, Key, Tree};
+use skiff_object::{GroupResource, Key, Status, Tree};
 use skiff_store::{Action, Command, Expect, KeyRange, MemberStatus, Payload, Store, Write};
+
+/// A refused server has no leader, and so calls the others much more often than this.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Finds servers by their member ID.
 #[derive(Default)]
@@ -17,6 +22,13 @@ pub struct MemberDirectory {
     store: OnceLock<Store>,
     /// Addresses from requests. They are newer than the stored ones, or not stored yet.
     learned: Mutex<BTreeMap<u64, Member>>,
+    /// The servers whose last request was refused for its version.
+    refused: Mutex<BTreeMap<u64, Refusal>>,
+}
+
+struct Refusal {
+    version: String,
+    at: Instant,
 }
 
 impl MemberDirectory {
@@ -43,6 +55,27 @@ impl MemberDirectory {
         }
     }
 
+    /// Checks the version in a request of server `id`, and remembers a refusal.
+    pub(super) fn check_version(&self, id: u64, sent: &str) -> Result<(), Status> {
+        let Err(status) = version::check(sent) else {
+            self.refused.lock().remove(&id);
+            return Ok(());
+        };
+
+        if self.refused_version(id).is_none() {
+            let name = self.stored(id).map_or_else(|| hex(id), |member| member.name);
+            tracing::error!(name, why = status.message, "refusing another server");
+        }
+        self.refused.lock().insert(id, Refusal { version: sent.to_owned(), at: Instant::now() });
+        Err(status)
+    }
+
+    /// The version of server `id`, while its requests are refused for it.
+    pub(super) fn refused_version(&self, id: u64) -> Option<String> {
+        let refused = self.refused.lock();
+        refused.get(&id).filter(|refusal| refusal.at.elapsed() < REFUSAL_LIFETIME).map(|it| it.version.clone())
+    }
+
     pub fn address(&self, id: u64) -> Option<String> {
         let learned = self.learned.lock().get(&id).map(|it| it.address.clone());
         learned.or_else(|| self.stored(id).map(|member| member.address))
@@ -58,6 +91,14 @@ impl MemberDirectory {
         let Some(store) = self.store.get() else { return Vec::new() };
         let range = KeyRange::resource(&GroupResource::new("skiff.io", "members"));
         store.state().range(&range).filter_map(|object| read(&object.tree())).collect()
+    }
+
+    /// The members besides this server, as they have last described themselves.
+    pub(super) fn others(&self, store: &Store) -> Vec<Member> {
+        let members = store.members().borrow().clone();
+        let mut servers = self.all_stored();
+        servers.retain(|it| it.number() != store.id() && members.contains(it.number()));
+        servers
     }
 
     /// All known servers that were not removed.
@@ -89,6 +130,7 @@ impl MemberDirectory {
             is_voter: it.is_voter,
             is_leader: status.leader == Some(it.id),
             is_restoring: it.is_restoring,
+            is_refused: false,
             behind: it.matched.map(|matched| status.last_index.saturating_sub(matched)),
             heard_ago_ms: it.heard_ago.map(|ago| ago.as_millis() as u64),
         };
@@ -101,6 +143,14 @@ impl MemberDirectory {
             let counts = |member: &Member| member.is_agentless || state.get(&NODE.key("", &member.name)).is_some();
             let down = stored.into_iter().filter(|member| !is_running(member) && counts(member));
             views.extend(down.map(|member| MemberView { member, is_voter: true, ..MemberView::default() }));
+        }
+
+        // A refused server cannot update its member object.
+        for view in &mut views {
+            if let Some(version) = self.refused_version(view.member.number()) {
+                view.member.version = version;
+                view.is_refused = true;
+            }
         }
         Some(views)
     }

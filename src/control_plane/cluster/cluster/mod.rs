@@ -6,6 +6,7 @@
 
 mod departures;
 mod failover;
+mod gate;
 mod join;
 mod join_members;
 mod leader_forwarder;
@@ -20,6 +21,7 @@ mod witness;
 use serde::{Deserialize, Serialize};
 
 pub use failover::failover_obstacle;
+pub(crate) use gate::Feature;
 pub(crate) use join::JoinServerRequest;
 pub use join::{Prepared, prepare};
 pub use join_members::join_members;
@@ -47,7 +49,7 @@ pub const ROTATE_TOKEN: &str = "/v1-skiff/token/rotate";
 const FROM: &str = "x-skiff-member";
 const ADDRESS: &str = "x-skiff-address";
 /// Header with the sender's version.
-const VERSION: &str = "x-skiff-version";
+const VERSION: &str = skiff_base::version::HEADER;
 
 /// A server that has not responded for this long is reported as down.
 pub const AWAY_MS: u64 = 3_000;
@@ -101,6 +103,9 @@ pub struct MemberView {
     pub is_voter: bool,
     pub is_leader: bool,
     pub is_restoring: bool,
+    /// It runs, but with a version that cannot be in this cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_refused: bool,
     /// Log entries that it has not received; known to the leader only.
     pub behind: Option<u64>,
     pub heard_ago_ms: Option<u64>,

@@ -243,6 +243,11 @@ impl Network for PeerClient {
     fn ask(&self, to: u64, ask: PeerRequest, body: Bytes) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
         let peer_client = self.clone();
         Box::pin(async move {
+            // An older server would accept this one as its leader, and then never ask why it gets no further.
+            if let Some(version) = peer_client.0.directory.refused_version(to) {
+                return Err(NetworkError::Unreachable { id: to, why: format!("its version {version:?} is refused") });
+            }
+
             let address = peer_client.0.directory.address(to).ok_or(NetworkError::NoAddress { id: to })?;
             let (path, limit) = match ask {
                 PeerRequest::Messages => (MESSAGES, MESSAGES_TIMEOUT),
@@ -283,5 +288,17 @@ mod tests {
         let failure = PeerClient::new(MemberDirectory::new()).post(0xab, MESSAGES, Bytes::new()).await.err().unwrap();
         assert!(!failure.was_sent && failure.status.is(Reason::ServiceUnavailable));
         assert_eq!(failure.status.message, "the address of server ab is unknown");
+    }
+
+    #[tokio::test]
+    async fn a_refused_server_gets_no_messages_until_it_calls_with_another_version() {
+        let client = PeerClient::new(MemberDirectory::new());
+        let send = || client.ask(2, PeerRequest::Messages, Bytes::new());
+
+        assert!(client.directory().check_version(2, "v1.36.2+skiff0.4.0").is_err());
+        assert!(send().await.unwrap_err().to_string().contains("is refused"));
+
+        client.directory().check_version(2, skiff_base::version::VERSION).unwrap();
+        assert_eq!(send().await, Err(NetworkError::NoAddress { id: 2 }));
     }
 }

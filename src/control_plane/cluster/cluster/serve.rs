@@ -16,8 +16,9 @@ use http::{HeaderMap, Uri};
 use super::join::{JoinServerRequest, JoinServerResponse};
 use super::member_directory::{forget_command, put_command};
 use super::{
-    ADDRESS, AddMemberRequest, FROM, HEALTH, HELLO, MEMBER, MEMBERS, MESSAGES, Member, MemberSelector, MemberView,
-    PROMOTE, PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, departures, peer_discovery, version,
+    ADDRESS, AddMemberRequest, FROM, Feature, HEALTH, HELLO, MEMBER, MEMBERS, MESSAGES, Member, MemberSelector,
+    MemberView, PROMOTE, PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, departures, peer_discovery,
+    version,
 };
 use crate::certificate::serve as certificate;
 use crate::certificate_manager::ServerCertificates;
@@ -158,9 +159,9 @@ impl ClusterServer {
     /// Records the sender's address. Removed members are rejected.
     fn learn(&self, headers: &HeaderMap) -> Result<(), Status> {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        version::check_running(header(VERSION))?;
         let (id, address) = (header(FROM), header(ADDRESS));
         let id = u64::from_str_radix(id, 16).unwrap_or_default();
+        self.peer_client.directory().check_version(id, header(VERSION))?;
         if self.peer_client.directory().stored(id).is_some_and(|member| member.is_removed) {
             let why = "this server was removed from the cluster: to join again, stop it, move the folder `server` out of \
                 its data directory, and start it with --server and --token";
@@ -193,15 +194,12 @@ impl ClusterServer {
 
     /// The other members, as they have last described themselves.
     pub(crate) fn other_servers(&self) -> Vec<Member> {
-        let members = self.api.store.members().borrow().clone();
-        let mut servers = self.peer_client.directory().all_stored();
-        servers.retain(|it| it.number() != self.api.store.id() && members.contains(it.number()));
-        servers
+        self.peer_client.directory().others(&self.api.store)
     }
 
-    /// Fails unless all servers can follow a rotation of the token or the CAs.
-    pub(crate) fn check_rotation(&self) -> Result<(), Status> {
-        version::check_rotation(&self.other_servers())
+    /// Fails until all members can take part in `feature`.
+    pub(crate) fn require(&self, feature: Feature) -> Result<(), Status> {
+        Ok(feature.check(&self.api.store, self.peer_client.directory())?)
     }
 
     /// The members as this server sees them. A follower hears only from the leader.
@@ -389,8 +387,7 @@ async fn promote(State(server): ServerState, context: RequestContext, body: Body
 /// The request body is the new token; the response is the token in its full format.
 async fn rotate_token(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
     let body = read_body(body).await?;
-    // Also on a follower, because a leader of an earlier version would not refuse.
-    server.check_rotation()?;
+    server.require(Feature::ROTATION)?;
     if let Some(answer) = server.forward_to_leader(&context, ROTATE_TOKEN, &body).await {
         return answer;
     }
@@ -528,6 +525,7 @@ mod tests {
         let may_call = |id: u64| {
             let mut headers = HeaderMap::new();
             headers.insert(FROM, hex(id).parse().unwrap());
+            headers.insert(VERSION, skiff_base::version::VERSION.parse().unwrap());
             server.learn(&headers).is_ok()
         };
 

@@ -1,62 +1,49 @@
-//! Version skew between servers: at most one minor version.
+//! Version skew between servers: at most one release of skiff, and one minor version of Kubernetes.
 //!
-//! Every request between servers carries the sender's version, so that a server that was upgraded too far is rejected
-//! with the reason.
+//! Every request between servers carries the sender's version. Only that version decides about a refusal, since the
+//! member objects are outdated after all servers were upgraded together.
 
 use super::Member;
-use skiff_base::version::{VERSION, major_and_minor, skiff_release};
+use skiff_base::version::{Release, Skew, VERSION, major_and_minor};
 use skiff_object::{Reason, Status};
 
-/// The first release that knows the further keys which a rotation of the token or the CAs brings.
-const ROTATING_RELEASE: (u64, u64) = (0, 5);
+/// Only this release sends no version.
+const FIRST_RELEASE: Release = Release::new(0, 1);
 
-/// Checks the version of a server that wants to join.
+/// Checks the version of another server or witness.
 pub fn check(version: &str) -> Result<(), Status> {
+    if version == VERSION {
+        return Ok(());
+    }
+    if let Some(skew) = Skew::with(release_of(version)) {
+        return Err(Status::new(Reason::Forbidden, skew.to_string()));
+    }
     if are_compatible(version, VERSION) {
         return Ok(());
     }
+
     let why = format!(
-        "a server of version {version:?} cannot join this cluster, which runs {VERSION}: install a version that is at \
-         most one minor version apart"
+        "version {version:?} is more than one minor version of Kubernetes apart from this server's {VERSION}: upgrade \
+         servers by one minor version at a time"
     );
     Err(Status::new(Reason::Forbidden, why))
 }
 
-/// Checks the version of a member. The first release does not send one.
-pub fn check_running(version: &str) -> Result<(), Status> {
-    if version.is_empty() || version == VERSION || are_compatible(version, VERSION) {
-        return Ok(());
+/// Says why this server cannot join `members`. One member that it can mix with is enough, because another one may have
+/// been off since an older release.
+pub(super) fn skew_with_all(members: &[Member]) -> Option<Skew> {
+    let releases = || members.iter().filter_map(|member| Release::of(&member.version));
+    if releases().any(|release| Release::CURRENT.can_mix(release)) {
+        return None;
     }
-    let why = format!(
-        "version {version:?} is more than one minor version apart from this server's {VERSION}: upgrade servers by one \
-         minor version at a time"
-    );
-    Err(Status::new(Reason::Forbidden, why))
+    Skew::with(releases().max()?)
 }
 
-/// Checks that the `others` can follow a rotation. An earlier release would go on with the old keys, and would take the
-/// last volume backup from before the rotation for the newest.
-pub fn check_rotation(others: &[Member]) -> Result<(), Status> {
-    let names = earlier_than(ROTATING_RELEASE, others);
-    if names.is_empty() {
-        return Ok(());
-    }
-
-    let why = format!(
-        "these servers run a version that would go on with the old keys: {}. Upgrade or remove them first; nothing was \
-         changed",
-        names.join(", ")
-    );
-    Err(Status::new(Reason::Forbidden, why))
+pub(super) fn release_of(server_version: &str) -> Release {
+    Release::of(server_version).unwrap_or(FIRST_RELEASE)
 }
 
-/// The names of the members that run an earlier release of skiff.
-pub(super) fn earlier_than(first: (u64, u64), members: &[Member]) -> Vec<&str> {
-    let is_earlier = |member: &&Member| skiff_release(&member.version).is_none_or(|release| release < first);
-    members.iter().filter(is_earlier).map(|member| member.name.as_str()).collect()
-}
-
-/// Whether servers of these versions can be in the same cluster.
+/// Whether the versions of Kubernetes allow servers to be in the same cluster.
 fn are_compatible(theirs: &str, ours: &str) -> bool {
     match (major_and_minor(theirs), major_and_minor(ours)) {
         (Some((major, minor)), Some((our_major, our_minor))) => major == our_major && minor.abs_diff(our_minor) <= 1,
@@ -67,28 +54,38 @@ fn are_compatible(theirs: &str, ours: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skiff_base::version::KUBERNETES;
 
-    #[test]
-    fn servers_may_differ_by_one_minor_version() {
-        for (theirs, fit) in [
-            ("v1.36.0+skiff1", true),
-            ("1.35.9", true),
-            ("v1.37.0", true),
-            ("v1.34.0", false),
-            ("v2.36.0", false),
-            ("", false),
-        ] {
-            assert_eq!(are_compatible(theirs, "v1.36.2"), fit, "{theirs}");
-        }
-        assert!(check_running("").is_ok() && check_running(VERSION).is_ok());
-        assert!(check_running("v1.99.0").unwrap_err().message.contains("one minor version at a time"));
+    /// The version of the release that is `steps` after this one.
+    fn version(steps: i64) -> String {
+        let (major, minor) = major_and_minor(&Release::CURRENT.to_string()).unwrap();
+        format!("{KUBERNETES}+skiff{major}.{}.0", minor.saturating_add_signed(steps))
     }
 
     #[test]
-    fn a_server_of_an_earlier_release_holds_up_a_rotation() {
-        let versions =
-            [VERSION, "v1.36.2+skiff0.10.0", "v1.37.0+skiff1.0.0", "v1.36.2+skiff0.4.9", "v1.36.0+skiff1", ""];
-        let allows = |version: &str| check_rotation(&[Member { version: version.into(), ..Member::default() }]).is_ok();
-        assert_eq!(versions.map(allows), [true, true, true, false, false, false]);
+    fn servers_may_differ_by_one_release() {
+        assert_eq!([-2, -1, 0, 1, 2].map(|steps| check(&version(steps)).is_ok()), [false, true, true, true, false]);
+
+        let remedy = format!("install {} on", Release::CURRENT.previous());
+        for old in [version(-2).as_str(), "", KUBERNETES] {
+            assert!(check(old).unwrap_err().message.contains(&remedy), "{old}");
+        }
+    }
+
+    #[test]
+    fn servers_may_differ_by_one_minor_version_of_kubernetes() {
+        for (theirs, fit) in [("1.35.9", true), ("v1.37.0", true), ("v1.34.0", false), ("v2.36.0", false)] {
+            assert_eq!(are_compatible(theirs, "v1.36.2"), fit, "{theirs}");
+        }
+        let far = VERSION.replace(KUBERNETES, "v1.99.0");
+        assert!(check(&far).unwrap_err().message.contains("one minor version at a time"));
+    }
+
+    #[test]
+    fn an_outdated_member_object_keeps_no_server_from_joining() {
+        let member = |steps: &i64| Member { version: version(*steps), ..Member::default() };
+        let may_join = |steps: &[i64]| skew_with_all(&Vec::from_iter(steps.iter().map(member))).is_none();
+        assert!(may_join(&[-2, 0]) && may_join(&[-1]) && may_join(&[]));
+        assert!(!may_join(&[-3, -2]) && !may_join(&[2]));
     }
 }

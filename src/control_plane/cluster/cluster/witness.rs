@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method};
 use rustls::pki_types::CertificateDer;
 
-use super::{ADDRESS, FROM, HEALTH, HELLO, MESSAGES, PeerClient, RENEWALS, STATE, VERSION, peer_discovery, version};
+use super::{ADDRESS, FROM, HEALTH, HELLO, MESSAGES, PeerClient, RENEWALS, STATE, VERSION, peer_discovery};
 use crate::certificate::serve::{STAGE, stage_here};
 use crate::certificate_manager;
 use crate::encryption::{Encryption, KEYS, REWRITE, VIEW};
@@ -74,8 +74,9 @@ impl WitnessServer {
             return Err(Status::new(Reason::Forbidden, "only servers of this cluster may use this endpoint"));
         }
         let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        version::check_running(header(VERSION))?;
-        if let Ok(id) = u64::from_str_radix(header(FROM), 16) {
+        let id = u64::from_str_radix(header(FROM), 16).ok();
+        self.peer_client.directory().check_version(id.unwrap_or_default(), header(VERSION))?;
+        if let Some(id) = id {
             self.peer_client.directory().learn_address(id, header(ADDRESS));
         }
         let limit = if matches!(path, MESSAGES | KEYS) { MESSAGES_BYTES_MAX } else { BODY_BYTES_MAX };

@@ -21,6 +21,7 @@ use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
 use skiff_base::hex::hex;
+use skiff_base::version::{self, Skew};
 use skiff_client::Client;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
 use skiff_object::{Reason, Status, Timestamp, User, kind};
@@ -36,6 +37,10 @@ use skiff_tunnel::ServerPool;
 const CLOCK_SKEW_MAX_SECS: u64 = 86_400;
 const OFFLINE_RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 const RETRY: Duration = Duration::from_secs(3);
+/// Someone has to upgrade the servers first.
+pub(crate) const SKEW_RETRY: Duration = Duration::from_secs(10);
+/// Marks the failure to join a server whose release cannot mix with this agent's.
+const UPGRADE_REQUIRED: Reason = Reason::Other(426);
 /// Time limit for a server's response if other servers or an earlier response are available.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a server to accept a connection, before the node starts from its copy. Enough for a satellite link.
@@ -160,6 +165,8 @@ pub async fn join(config: &AgentSettings) -> Result<JoinedNode> {
                 tracing::error!("{error:#}. This node's certificates have expired: restart it with a valid --token");
                 return joined(config, &files, answer).map(JoinedNode::offline);
             }
+            // An offline start would end at once, since an older server answers every request. Containers run on.
+            Err(JoinError::Unreachable(status)) if status.is(UPGRADE_REQUIRED) => tokio::time::sleep(SKEW_RETRY).await,
             Err(JoinError::Unreachable(status)) => {
                 if let Some(answer) = saved.take() {
                     tracing::warn!(%status, "cannot reach a server; starting with the saved join response");
@@ -477,6 +484,7 @@ async fn ask(config: &AgentSettings, files: &AgentFiles, path: &str) -> Result<J
     };
     let body = Bytes::from(serde_json::to_vec(&request)?);
     let (trusted, mut failed) = (files.at(AUTHORITY), Status::new(Reason::Timeout, "no server responded"));
+    let mut refused = None;
     for server in &servers {
         let asking =
             ask_as((token.as_ref(), client_identity.as_ref()), server, Route::Server, &trusted, path, body.clone());
@@ -486,14 +494,56 @@ async fn ask(config: &AgentSettings, files: &AgentFiles, path: &str) -> Result<J
                     fs::write_atomic(&files.at(PASSWORD), request.password.as_bytes(), 0o600)?;
                     fs::remove_if_exists(&files.at(NEXT_PASSWORD))?;
                 }
-                return Ok(serde_json::from_slice(&answer).context("unexpected response from the server")?);
+                let answer = serde_json::from_slice(&answer).context("unexpected response from the server")?;
+                match tokio::time::timeout(RESPONSE_TIMEOUT, skew_with(server, files, &answer)).await {
+                    Ok(Ok(None)) => return Ok(answer),
+                    Ok(Ok(Some(skew))) => refused = Some(skew),
+                    Ok(Err(JoinError::Final(error))) => return Err(JoinError::Final(error)),
+                    Ok(Err(JoinError::Unreachable(status))) => failed = status,
+                    Err(_) => failed = no_response(server),
+                }
             }
             Ok(Err(JoinError::Final(error))) => return Err(JoinError::Final(error)),
             Ok(Err(JoinError::Unreachable(status))) => failed = status,
-            Err(_) => failed = Status::new(Reason::Timeout, format!("no response from {}", server.authority())),
+            Err(_) => failed = no_response(server),
         }
     }
+
+    if let Some(skew) = refused {
+        tracing::error!("cannot join the cluster yet: {skew}");
+        failed = Status::new(UPGRADE_REQUIRED, skew.to_string());
+    }
     Err(JoinError::Unreachable(failed))
+}
+
+fn no_response(server: &Endpoint) -> Status {
+    Status::new(Reason::Timeout, format!("no response from {}", server.authority()))
+}
+
+/// Compares this agent with the server that has sent `answer`. A server before 0.6 has to be asked for its version.
+async fn skew_with(server: &Endpoint, files: &AgentFiles, answer: &JoinResponse) -> Result<Option<Skew>, JoinError> {
+    if !answer.version.is_empty() {
+        return Ok(Skew::with_version(&answer.version));
+    }
+
+    let authority = saved_authority(None, &files.at(AUTHORITY))?.context("the CA certificate is missing")?;
+    let tls = tls::client_config(&authority, Some(&files.identity(KUBELET, &answer.kubelet)?))?;
+    let remote = RemoteBackend::new(server.clone(), [(ANONYMOUS.to_owned(), tls)]);
+    let request = http::Request::get("/version").body(Full::default())?;
+    let response = remote.send(ANONYMOUS, request).await.map_err(JoinError::Unreachable)?;
+    let code = response.status();
+    let body = read(response.into_body()).await.map_err(JoinError::Unreachable)?;
+
+    match code.as_u16() {
+        200 => {
+            let document: serde_json::Value =
+                serde_json::from_slice(&body).context("unexpected version of the server")?;
+            Ok(document["gitVersion"].as_str().and_then(Skew::with_version))
+        }
+        // An administrator may have closed this path, also on a server of 0.5.
+        401 | 403 => Ok(None),
+        code => Err(JoinError::Unreachable(Status::from_wire(code, &body))),
+    }
 }
 
 /// The password with which the agent of this data directory has claimed its name, or else that of k3s on this machine.
@@ -519,7 +569,7 @@ pub(crate) async fn ask_as(
         [(ANONYMOUS.to_owned(), tls::client_config(&authority, client_identity)?)],
     );
 
-    let mut request = http::Request::post(path);
+    let mut request = http::Request::post(path).header(version::HEADER, version::VERSION);
     if let Some(token) = token.map(JoinToken::reveal) {
         let bearer = http::HeaderValue::try_from(format!("Bearer {token}"));
         let bearer =

@@ -31,7 +31,7 @@ use skiff_settings::{Backend, NetworkConfig};
 
 pub const AUTHORITIES: &str = "/v1-skiff/cacerts";
 const NODE: &str = "/v1-skiff/node";
-/// For a process that runs no kubelet yet. Older servers ignore a query, but would refuse a new field.
+/// For a process that runs no kubelet yet. Servers of 0.5 would refuse a new field.
 const NODE_AT_START: &str = "/v1-skiff/node?starting";
 
 /// User name of the service proxy.
@@ -65,6 +65,9 @@ struct JoinResponse {
     disabled: BTreeSet<String>,
     #[serde(default)]
     images: InheritedImages,
+    /// The server's version. Servers before 0.6 send none.
+    #[serde(default)]
+    version: String,
 }
 
 /// The settings of images that agents inherit from the server that they join.

@@ -25,6 +25,7 @@ use skiff_apiserver::context::RequestState;
 use skiff_apiserver::extension::{Extension, Reply, begin_audit};
 use skiff_apiserver::subresources::connect::ask_kubelet;
 use skiff_base::clock::ClockRef;
+use skiff_base::version::{self, Skew};
 use skiff_client::Client;
 use skiff_object::names;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp, User};
@@ -101,6 +102,11 @@ async fn node(
     };
     begin_audit(&server.cluster.api, &progress, &headers, user.as_deref()).await?;
     user?;
+
+    // Not 403, which an agent would take for the loss of its name, and stop its pods.
+    if let Some(skew) = headers.get(version::HEADER).and_then(|sent| Skew::with_version(sent.to_str().ok()?)) {
+        return Err(Status::new(Reason::ServiceUnavailable, skew.to_string()));
+    }
 
     let request: JoinRequest = parse_body(&read_body(body).await?)?;
     audit_node_name(&request.node_name);
@@ -222,6 +228,7 @@ impl JoinServer {
             network: (&self.network).into(),
             disabled: self.disabled.clone(),
             images: self.images.clone(),
+            version: version::VERSION.to_owned(),
         };
 
         // Last, so that a request that fails reserves no name. A hash of k3s is replaced, because verifying it is slow.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::agent::{certificates, join};
+use super::agent::{JoinError, certificates, join, renew};
 use super::{JoinRequest, JoinResponse, PROXY_USER};
 use crate::certificate_manager::test_server::{Join, TestServer, after, get, now_secs};
 use crate::certificate_manager::{AgentCertificates, CertificateSet};
@@ -43,6 +43,7 @@ fn admitting(pki: &Arc<Pki>, is_long: &Arc<AtomicBool>, is_closed: &Arc<AtomicBo
             network: (&network()).into(),
             disabled: Default::default(),
             images: Default::default(),
+            version: String::new(),
         };
         Some(serde_json::to_string(&answer).unwrap())
     })
@@ -141,6 +142,21 @@ async fn an_agent_records_its_name_before_it_saves_the_response() {
     let dir = folder.path().join("data/agent");
     assert_eq!(std::fs::read_to_string(dir.join("granted")).unwrap(), "edge-1");
     assert!(dir.join("joined.json").exists());
+    scope.stop(LIFE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_names_the_remedy_for_a_server_that_is_too_old() {
+    let folder = tempfile::tempdir().unwrap();
+    let pki = Arc::new(Pki::open(&folder.path().join("tls"), vec!["127.0.0.1".into()], now_secs()).unwrap());
+    let scope = Scope::root("test");
+    let (server, at) = TestServer::start(&pki, &scope, admitting(&pki, &Arc::new(true.into()), &Arc::default())).await;
+    let config = agent(&folder.path().join("data"), &at.authority(), "sesame");
+    let credentials = join(&config).await.unwrap().credentials;
+
+    *server.version.lock() = "v1.36.2+skiff0.4.0";
+    let Err(JoinError::Unreachable(status)) = renew(&config, &credentials).await else { panic!("not refused for now") };
+    assert!(status.message.contains("on the machines with 0.4 first"), "{status}");
     scope.stop(LIFE).await;
 }
 
