@@ -154,12 +154,6 @@ async fn entries_of_ten_renewals(cluster: &TestCluster, holder: &mut Candidate) 
     cluster.store(0).state().position().index - before
 }
 
-async fn restart(cluster: &mut TestCluster, place: usize, rollback_percent: u64) {
-    cluster.servers[place].stop(true, &cluster.net, &cluster.record).await;
-    cluster.servers[place].rollback_percent = rollback_percent;
-    cluster.servers[place].start(&cluster.net, &cluster.record).await.unwrap();
-}
-
 #[tokio::test(start_paused = true)]
 async fn renewals_skip_the_logs_of_three_servers_and_every_consistent_read_sees_them() {
     let cluster = TestCluster::of(3, 6).await;
@@ -175,18 +169,14 @@ async fn renewals_skip_the_logs_of_three_servers_and_every_consistent_read_sees_
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_are_durable_while_a_server_is_silent_or_rolled_back() {
-    let mut cluster = TestCluster::of(3, 7).await;
+async fn renewals_are_durable_while_a_server_is_silent() {
+    let cluster = TestCluster::of(3, 7).await;
     let mut holder = Candidate::new("holder", "default", Trust::OwnClock, &SimClock::shared());
     renew(&cluster, &mut holder, 3).await;
 
     cluster.isolate(2);
     assert_eq!(entries_of_ten_renewals(&cluster, &mut holder).await, 10);
     cluster.net.unblock_all();
-    restart(&mut cluster, 2, 100).await;
-    assert_eq!(entries_of_ten_renewals(&cluster, &mut holder).await, 10);
-
-    restart(&mut cluster, 2, 0).await;
     renew(&cluster, &mut holder, 6).await;
     assert_eq!(entries_of_ten_renewals(&cluster, &mut holder).await, 0);
 }
@@ -232,7 +222,7 @@ async fn a_transfer_of_leadership_fails_no_renewal_that_waits_for_a_silent_serve
 }
 
 /// All three servers lose their power and their renewals. A rival tries at whichever server leads next.
-async fn take_over_after_three_power_cuts(trust: Trust, rollback_percent: u64) -> Result<(), Fault> {
+async fn take_over_after_three_power_cuts(trust: Trust) -> Result<(), Fault> {
     let mut cluster = TestCluster::of(3, 9).await;
     let clock = SimClock::shared();
     let mut holder = Candidate::new("holder", "default", trust, &clock);
@@ -243,7 +233,6 @@ async fn take_over_after_three_power_cuts(trust: Trust, rollback_percent: u64) -
 
     for server in &mut cluster.servers {
         server.crash(true, &cluster.net, &cluster.record).await;
-        server.rollback_percent = rollback_percent;
     }
     for server in &mut cluster.servers {
         server.start(&cluster.net, &cluster.record).await.unwrap();
@@ -260,12 +249,9 @@ async fn take_over_after_three_power_cuts(trust: Trust, rollback_percent: u64) -
 }
 
 #[test]
-fn renewals_that_three_servers_lose_run_out_first_also_after_a_rollback() {
+fn renewals_that_three_servers_lose_run_out_first() {
     for trust in [Trust::RenewTime, Trust::OwnClock] {
-        for rollback_percent in [0, 100] {
-            let outcome = simulate(take_over_after_three_power_cuts(trust, rollback_percent));
-            assert_eq!(outcome, Ok(()), "{trust:?}, {rollback_percent} % rolled back");
-        }
+        assert_eq!(simulate(take_over_after_three_power_cuts(trust)), Ok(()), "{trust:?}");
     }
 }
 
@@ -284,8 +270,8 @@ async fn a_new_leader_holds_the_lease_and_lets_the_holder_renew() {
     assert!(holder.release(&leader).await);
 }
 
-/// Two candidates of each kind under the faults of `seed`. Two of three clusters have several servers, half of which
-/// see rollbacks. Every fourth cluster has clients that write all the time.
+/// Two candidates of each kind under the faults of `seed`. Two of three clusters have several servers. Every
+/// fourth cluster has clients that write all the time.
 async fn elect(seed: u64) -> Vec<Fault> {
     let folder = tempfile::tempdir().unwrap();
     let rng = SimRng::of(seed);
@@ -294,9 +280,6 @@ async fn elect(seed: u64) -> Vec<Fault> {
     let sizes: &[usize] = if seed.is_multiple_of(3) { &[1] } else { &[2, 3, 3, 3, 5] };
     let mut world = World::found_among(sizes, folder.path(), rng.fork(), record.clone()).await;
     world.renews = true;
-    if seed % 3 == 2 {
-        world.roll_back_at_random();
-    }
     let has_clients = seed.is_multiple_of(4);
     if has_clients {
         world.start_clients();

@@ -142,7 +142,6 @@ async fn fail_over(seed: u64) -> usize {
     let record = Record::new(Trace::new(false));
     let mut world = World::found_among(&[3], folder.path(), rng.fork(), record.clone()).await;
     world.renews = true;
-    world.roll_back_at_random();
 
     let net = world.net.clone();
     let ids: Vec<u64> = world.servers.iter().map(|server| server.id).collect();

@@ -36,9 +36,6 @@ pub struct Server {
     pub is_corrupted: bool,
     /// It knows other servers, from which it can recover lost data.
     pub knows_others: bool,
-    /// The chance that a start is one of version 0.4.
-    #[cfg(test)]
-    pub rollback_percent: u64,
 }
 
 struct Process {
@@ -81,8 +78,6 @@ impl Server {
             is_removed: false,
             is_corrupted: false,
             knows_others: false,
-            #[cfg(test)]
-            rollback_percent: 0,
         }
     }
 
@@ -121,10 +116,6 @@ impl Server {
                 });
             }
         };
-        #[cfg(test)]
-        if self.rollback_percent > 0 && self.rng.percent(self.rollback_percent) {
-            store.imitate_version_0_4();
-        }
         self.id = store.id();
         record.trace.note(|| format!("server {} is up at {}", self.place, store.state().revision()));
         let tap = watcher::Tap::new(self.place, &store, record);

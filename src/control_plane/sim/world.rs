@@ -85,12 +85,6 @@ impl World {
         world
     }
 
-    /// From now on, some starts are rollbacks to version 0.4, and the next start may be an upgrade again.
-    #[cfg(test)]
-    pub fn roll_back_at_random(&mut self) {
-        self.servers.iter_mut().for_each(|server| server.rollback_percent = 25);
-    }
-
     pub fn is_single(&self) -> bool {
         self.servers.len() == 1
     }

@@ -8,13 +8,9 @@
 //!    what a candidate concludes from the older record, and no wall clock is read.
 //! 4. On a single server, a renewal ends the hold: it is newer than all lost ones, and candidates see it. With several,
 //!    it may be an old request that another server forwards late.
-//!
-//! Versions before 0.5 hold leases only after a start, and confirm nothing. A server that is rolled back has therefore
-//! started after every renewal that skipped its disk. A majority's confirmation would not ensure that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -51,15 +47,13 @@ pub(crate) enum LeaseWrite {
 pub(crate) struct LeaseGuard {
     /// When each hold ends, on the monotonic clock. Only a start and an election add entries.
     held: Mutex<BTreeMap<Key, Duration>>,
-    /// Only the simulator clears this.
-    holds_at_elections: AtomicBool,
     watch_cache: Arc<WatchCache>,
     clock: ClockRef,
 }
 
 impl LeaseGuard {
     pub fn new(watch_cache: Arc<WatchCache>, clock: ClockRef) -> Self {
-        Self { held: Mutex::default(), holds_at_elections: AtomicBool::new(true), watch_cache, clock }
+        Self { held: Mutex::default(), watch_cache, clock }
     }
 
     /// Holds each lease of `state` that can have had volatile renewals, for its duration.
@@ -69,20 +63,6 @@ impl LeaseGuard {
         let leases = state.range(&range).filter(|lease| is_election(lease.key()));
         let holds = leases.filter_map(|lease| Some((lease.key().clone(), now + volatile_duration(&lease.tree())?)));
         *self.held() = holds.collect();
-    }
-
-    pub fn holds_at_elections(&self) -> bool {
-        self.holds_at_elections.load(Ordering::Relaxed)
-    }
-
-    /// Whether a renewal ends a hold. Version 0.4 lets it do so with several members too.
-    pub fn ends_holds_early(&self, is_alone: bool) -> bool {
-        is_alone || !self.holds_at_elections()
-    }
-
-    #[cfg(any(test, feature = "testing"))]
-    pub fn imitate_version_0_4(&self) {
-        self.holds_at_elections.store(false, Ordering::Relaxed);
     }
 
     pub fn holds_any(&self) -> bool {

@@ -286,14 +286,6 @@ impl Store {
         store
     }
 
-    /// Makes this store hold leases only after its start, and confirm no renewals, as after a rollback.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn imitate_version_0_4(&self) {
-        if let Backend::Raft(raft) = &self.backend {
-            raft.leases.imitate_version_0_4();
-        }
-    }
-
     fn recover(
         options: Options,
         inputs: mpsc::Sender<Input>,

@@ -51,7 +51,7 @@ impl Handle {
 
         if let Some(LeaseWrite::Renewal(key)) = lease_write
             && matches!(outcome, Outcome::Committed { .. })
-            && self.leases.ends_holds_early(self.alone.load(Ordering::Acquire))
+            && self.alone.load(Ordering::Acquire)
         {
             self.leases.renewed(&key);
         }
@@ -89,11 +89,7 @@ impl Handle {
         // The index of a later consistent read comes through the same inbox, so that read sees the renewals.
         let is_queued = self.inbox.try_send(Incoming::Renewals(renewals)).is_ok();
 
-        match fits && is_queued {
-            _ if !self.leases.holds_at_elections() => Receipt::Unable,
-            true => Receipt::Confirmed,
-            false => Receipt::Elsewhere,
-        }
+        if fits && is_queued { Receipt::Confirmed } else { Receipt::Elsewhere }
     }
 
     pub async fn change_members(&self, change: Change) -> Result<(), ChangeError> {

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! renewals = term index index's term entry             the entry holds only the writes to restore
-//!          | 0 index index's term entry after          versions before 0.5 would miss the gap, and ignore term 0
-//! receipt  = 1:u8 (confirmed) | 0:u8 (elsewhere)        versions before 0.5 answer with nothing
+//!          | 0 index index's term entry after          only the writes above a revision
+//! receipt  = 1:u8 (confirmed) | 0:u8 (elsewhere)
 //! ```
 //! A message contains the volatile writes since the entry at `index` whose revision is above `after`. The periodic
 //! message contains all of them, so a lost one does not matter. They are not written to disk; the next log entry starts
@@ -37,7 +37,7 @@ pub(crate) enum Receipt {
     Confirmed,
     /// The server is in another term or at another entry.
     Elsewhere,
-    /// The server has not answered, or its version holds no leases after an election.
+    /// The server has not answered.
     Unable,
 }
 
@@ -107,14 +107,14 @@ mod tests {
         let payload = Payload { bytes: Bytes::from_static(b"{}"), revision_at: 1 };
         let restore = Op::Restore(Key::of("leases", "n", "a"), Revision(7), payload);
         let position = Position { index: 4, term: 2 };
-        for (after, term_for_version_0_4) in [(Revision::ZERO, 2), (Revision(5), 0)] {
+        for (after, first_byte) in [(Revision::ZERO, 2), (Revision(5), 0)] {
             let sent = Renewals { term: 2, position, restores: vec![restore.clone()], after }.encode();
             let read = Renewals::decode(&sent).unwrap();
             assert_eq!(
                 (read.term, read.position, read.restores, read.after),
                 (2, position, vec![restore.clone()], after)
             );
-            assert_eq!(sent[0], term_for_version_0_4);
+            assert_eq!(sent[0], first_byte);
         }
 
         let wrong = Renewals { term: 3, position, restores: vec![Op::Resume], after: Revision::ZERO };

@@ -58,7 +58,7 @@ pub(super) struct Round {
 impl Driver {
     /// Starts the holds of a new leader, whose predecessor may have acknowledged renewals that are lost.
     pub(super) fn take_over_leases(&mut self) {
-        if !self.is_alone() && self.shared.leases.holds_at_elections() {
+        if !self.is_alone() {
             self.shared.leases.hold_all(self.applier.state());
         }
         self.confirmations.needs_entry = true;
@@ -87,9 +87,7 @@ impl Driver {
 
     /// Whether a renewal can expect the other servers' confirmation.
     pub(super) fn may_confirm(&self) -> bool {
-        self.clock.elapsed() >= self.confirmations.paused_until
-            && !self.node.is_transferring()
-            && self.shared.leases.holds_at_elections()
+        self.clock.elapsed() >= self.confirmations.paused_until && !self.node.is_transferring()
     }
 
     /// Keeps back the answer to the renewal that was just applied.

@@ -319,7 +319,7 @@ impl Driver {
                 self.heard.insert(message.from, self.clock.elapsed());
                 match message.get_msg_type() {
                     MessageType::MsgSnapshot => self.fetch(message),
-                    // A stopping follower of version 0.4 proposes the renewals that it knows, which may be outdated.
+                    // Only the leader's own proposals pass the guard of leases.
                     MessageType::MsgPropose => (),
                     _ => self.node.receive(message),
                 }
