@@ -45,21 +45,6 @@ async fn only_matching_exemptions_apply() {
     }
 }
 
-#[tokio::test]
-async fn a_node_that_ignores_user_namespaces_keeps_the_checks_strict() {
-    let world = world_admitting(load("defaults: {enforce: baseline}").unwrap()).await;
-    let container = json!({"name": "c", "image": "x:1", "securityContext": {"procMount": "Unmasked"}});
-    let spec = json!({"hostUsers": false, "containers": [container]});
-
-    for (name, version, code) in [("a", "v1.36.2+skiff0.2.0", 201), ("b", "v1.36.2+skiff0.1.0", 403)] {
-        let status = json!({"nodeInfo": {"kubeletVersion": version}});
-        let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": status});
-        world.ok("POST /api/v1/nodes", node).await;
-        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
-        assert_eq!(world.send("POST /api/v1/namespaces/default/pods", pod).await.0, code, "{version}");
-    }
-}
-
 #[test]
 fn mistakes_in_the_pod_security_configuration_are_errors() {
     for (settings, error) in [

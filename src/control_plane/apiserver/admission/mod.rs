@@ -28,7 +28,6 @@ mod pod_resize;
 mod pod_security;
 pub mod policy;
 mod priority;
-mod private_sites;
 mod rbac;
 pub mod resource_quota;
 mod runtime_class;
@@ -174,7 +173,6 @@ static PLUGINS: &[PluginEntry] = {
             NEVER,
             on(&[Create, Update], &["services", "networkpolicies.networking.k8s.io"]),
         ),
-        row("", &private_sites::PrivateSites, NEVER, on(&[Create, Update], private_sites::RESOURCES)),
         row(
             "",
             &rbac::NoEscalation,

@@ -14,7 +14,6 @@ use super::{Attributes, Operation};
 use crate::audit;
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath};
-use skiff_object::view::Node;
 use skiff_object::{ObjectRef, Status, StringMap};
 
 pub use config::Config;
@@ -98,21 +97,11 @@ fn check_pod(on: &Attributes<'_>, pod: &Tree, warnings: &mut Vec<String>) -> Res
     }
     note(&policy, pod);
 
-    let mut subject = Subject::of(pod);
-    let is_checked = policy.enforce.level != Level::Privileged;
-    subject.has_user_namespace = subject.has_user_namespace && is_checked && !any_node_ignores_host_users(on);
-    if let Some(violated) = checks::violations(&policy.enforce, &subject) {
+    if let Some(violated) = checks::violations(&policy.enforce, &Subject::of(pod)) {
         return Err(on.forbidden(pod, format!("violates PodSecurity \"{}\": {}", policy.enforce, violated.details)));
     }
     warn(&policy, pod, warnings);
     Ok(())
-}
-
-/// Other versions create the user namespace or reject the pod. This one would run it as the node's root.
-fn any_node_ignores_host_users(on: &Attributes<'_>) -> bool {
-    let is_first_release =
-        |node: &ObjectRef| node.view::<Node>().status.node_info.kubelet_version.ends_with("+skiff0.1.0");
-    on.list("nodes", "").iter().any(is_first_release)
 }
 
 /// Adds an audit annotation if an admitted pod violates the `audit` level.
