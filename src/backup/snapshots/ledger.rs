@@ -18,7 +18,6 @@ use skiff_base::fs::{self, FileError};
 
 /// Beyond this, the oldest snapshots are forgotten, and so kept.
 const ENTRIES_MAX: usize = 10_000;
-/// Version 0.4.0 reads this as a part of the name, and so deletes no such snapshot.
 const INHERITED: &str = " inherited";
 
 #[derive(Clone, Debug, Default)]
@@ -145,7 +144,7 @@ pub(crate) fn former_names(base: &Path) -> BTreeSet<String> {
     text.lines().map(str::to_owned).collect()
 }
 
-/// Not `base` itself, which an earlier version would read and replace after a rollback.
+/// Not `base` itself, which has the [`former_names`].
 fn path(base: &Path) -> PathBuf {
     base.with_extension("v2")
 }

@@ -42,8 +42,6 @@ pub struct PassSummary {
 
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
-    #[error("node {node} runs an older release, which cannot make an exact copy: upgrade node {node}")]
-    Outdated { node: String },
     #[error("node {node}: {message}")]
     Refused { node: String, message: String },
     #[error("node {node} has lost its place in the copy")]
@@ -59,14 +57,12 @@ type Report<'a> = &'a (dyn Fn(Progress) + Sync);
 impl MirrorError {
     /// Tells a refusal from an outage.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Self::Outdated { .. } | Self::Refused { .. })
+        matches!(self, Self::Refused { .. })
     }
 
     fn of(node: &str, status: Status) -> Self {
         let node = node.to_owned();
         match status.code() {
-            // With details, it is the Node that the API server does not find.
-            404 if status.details.as_ref().is_none_or(|details| details.name.is_empty()) => Self::Outdated { node },
             wire::VERIFYING => Self::Verifying { node },
             wire::OUT_OF_STEP => Self::OutOfStep { node },
             wire::REFUSED => Self::Refused { node, message: status.message },
@@ -245,7 +241,7 @@ pub async fn inspect(
     let mut states = Vec::new();
     for paths in paths.chunks(wire::INSPECTED_MAX) {
         let request = wire::encode(&Inspect { paths: paths.to_vec(), measure: false }, &[]);
-        let question = Question { route: wire::INSPECT_PATH, body: request.into(), is_recent: false };
+        let question = Question { route: wire::INSPECT_PATH, body: request.into() };
         let answer = ask(kubelets, node, question).await?;
         states.extend(parse::<Vec<DirectoryState>>(node, &answer)?.0);
     }
@@ -257,25 +253,17 @@ pub async fn inspect(
 struct Question {
     route: &'static str,
     body: Bytes,
-    /// A kubelet before version 0.4.0 does not know its action. Any other bad request was damaged on its way.
-    is_recent: bool,
 }
 
 impl Question {
     fn about(id: &str, path: &str, action: Action, data: &[u8]) -> Self {
-        use Action::*;
-        let is_recent =
-            !matches!(action, Locate | Read { .. } | Write { .. } | Commit { .. } | Abandon | Fence | Unfence);
         let body = wire::encode(&Request { id: id.into(), path: path.into(), action }, data).into();
-        Self { route: wire::PATH, body, is_recent }
+        Self { route: wire::PATH, body }
     }
 }
 
 async fn ask(kubelets: &dyn Kubelets, node: &str, question: Question) -> Result<Bytes, MirrorError> {
     match tokio::time::timeout(REQUEST_TIMEOUT, kubelets.ask(node, question.route, question.body)).await {
-        Ok(Err(status)) if question.is_recent && status.code() == wire::UNKNOWN_ACTION => {
-            Err(MirrorError::Outdated { node: node.into() })
-        }
         Ok(answer) => answer.map_err(|status| MirrorError::of(node, status)),
         Err(_) => Err(MirrorError::Unavailable { node: node.into(), message: "the kubelet does not answer".into() }),
     }

@@ -195,9 +195,9 @@ impl Preparation<'_> {
         // Without the volume, a damaged pack may have the only copy of its other data.
         match pump::identify(&*self.ctx.kubelets, &self.place.node, &self.place.path).await {
             Ok(None) => return Ok(Readiness::Refused("the repository is damaged, and the volume is missing".into())),
-            Err(error) if !error.is_permanent() => return Ok(Readiness::Wait(EXAMINING)),
-            // A node of version 0.3 cannot tell.
-            Ok(Some(_)) | Err(_) => (),
+            Err(error) if error.is_permanent() => return Ok(Readiness::Refused(error.to_string())),
+            Err(_) => return Ok(Readiness::Wait(EXAMINING)),
+            Ok(Some(_)) => (),
         }
 
         for upkeep in upkeeps {

@@ -331,7 +331,7 @@ impl Runner<'_> {
         let parent = newest_completed(&own, self.ctx.cache.now()).map(|parent| parent.status.snapshot_id.clone());
         // The last backup may lack data that this one has to store again.
         let parent = parent.filter(|_| backups.repairs.stage(repository) != Stage::Mended);
-        // A leader of an earlier version has recorded none.
+        // A stored backup that was begun before version 0.4 has none.
         let provenance = record.provenance.clone().unwrap_or_else(|| {
             Provenance::next(identity.incarnation(), own.iter().map(|it| it.rank(start_time)), start_time)
         });

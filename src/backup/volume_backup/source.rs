@@ -12,7 +12,7 @@ use skiff_client::identity::Identity;
 use skiff_client::volumes::Claim;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
-use skiff_object::view::{Node, Reference};
+use skiff_object::view::Reference;
 use skiff_object::{Reason, Status};
 use skiff_restic::Error as ResticError;
 use skiff_volume_api::backups::{
@@ -225,13 +225,8 @@ pub async fn cancel_filling(ctx: &Context, node: &str, claim: &Claim) -> Result<
 pub(crate) async fn send(ctx: &Context, node: &str, id: &str, request: &JobRequest) -> Result<JobState, Status> {
     let body = serde_json::to_vec(request).map_err(Status::internal)?;
     let answer = tokio::time::timeout(NODE_TIMEOUT, ctx.kubelets.ask(node, jobs::PATH, body.into())).await;
-    let state = match answer.map_err(|_| unavailable(format!("no answer within {NODE_TIMEOUT:?}")))? {
-        Ok(answer) => serde_json::from_slice(&answer).map_err(Status::internal)?,
-        Err(status) if status.code() == 404 && ctx.cache.snapshot().find::<Node>("", node).is_some() => {
-            JobState::Failed { message: format!("upgrade node {node}: its version has no backups of volumes") }
-        }
-        Err(status) => return Err(status),
-    };
+    let answer = answer.map_err(|_| unavailable(format!("no answer within {NODE_TIMEOUT:?}")))??;
+    let state = serde_json::from_slice(&answer).map_err(Status::internal)?;
 
     if let Some(backups) = &ctx.backups {
         backups.activity.observe(id, &state, ctx.cache.elapsed());

@@ -123,7 +123,7 @@ async fn ask(
 
     if !response.headers().contains_key(ANSWERED) {
         return Err(io::Error::other(format!(
-            "server {} serves no volume backups to this node ({}): upgrade it, and set --volume-backups there",
+            "server {} serves no volume backups to this node ({}): set --volume-backups there",
             server.authority(),
             response.status()
         )));

@@ -20,7 +20,7 @@ use skiff_config::status::Output;
 use skiff_config::volume::{BackupsFlags, ListFlags};
 use skiff_object::kind::{EVENT, NODE};
 use skiff_object::time::human_duration;
-use skiff_object::{Options, Reason, Status, TreePath};
+use skiff_object::{Options, Reason, TreePath};
 use skiff_volume_api::mirror::{self, Action, OldDirectory, Request};
 use skiff_volume_api::relocation::{kept_directories, records};
 
@@ -174,12 +174,7 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
 /// The node's old directories, and the other directories in `dirs`.
 async fn directories(api: &Api, node: &str, dirs: &[String]) -> Result<(Vec<OldDirectory>, Vec<String>)> {
     let mut listed = api.list_directories(node, dirs).await?;
-    let old: Vec<OldDirectory> = match api.ask(node, mirror::PATH, &Request::about("", Action::ListOld)).await {
-        Err(error) if error.downcast_ref::<Status>().is_some_and(|it| it.code() == mirror::UNKNOWN_ACTION) => {
-            Vec::new()
-        }
-        old => old?,
-    };
+    let old: Vec<OldDirectory> = api.ask(node, mirror::PATH, &Request::about("", Action::ListOld)).await?;
     listed.retain(|path| !old.iter().any(|old| Path::new(&old.path).starts_with(path)));
     Ok((old, listed))
 }

@@ -31,8 +31,7 @@ const GENERATION: &str = ".key-";
 
 /// The restic repository of one claim. As text, `CLUSTER/NAMESPACE/CLAIM_UID`, which is safe in paths and URLs.
 ///
-/// After a rotation of the token, the claim's backups go to a further repository, `CLAIM_UID.key-GENERATION`. Version
-/// 0.4 reads that as a UID, so its nodes can use the repository.
+/// After a rotation of the token, the claim's backups go to a further repository, `CLAIM_UID.key-GENERATION`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RepositoryId {

@@ -18,8 +18,6 @@ pub const BODY_BYTES_MAX: usize = 4 << 20;
 pub const OUT_OF_STEP: u16 = 409;
 /// The target is reading the draft back from its disk, and has waited a second for that. The request is to be repeated.
 pub const VERIFYING: u16 = 425;
-/// A kubelet before version 0.4.0 does not know the action.
-pub const UNKNOWN_ACTION: u16 = 400;
 /// Repeating the request does not help.
 pub const REFUSED: u16 = 422;
 

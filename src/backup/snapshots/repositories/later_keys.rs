@@ -11,7 +11,7 @@ use skiff_base::service::Scope;
 use skiff_security::sealed;
 use skiff_volume_api::backups::RepositoryId;
 
-/// The Secret of `kube-system` with the sealed list. Version 0.4 would drop it from the Secret of the master key.
+/// The Secret of `kube-system` with the sealed list.
 pub const LATER_KEYS_SECRET: &str = "skiff-volume-backup-later-keys";
 
 /// What a cluster knows about the rotations of its token.
@@ -139,7 +139,6 @@ impl LaterKeys {
     }
 }
 
-/// Version 0.4 does not take a file with this name for a copy of the master key.
 pub(super) fn copy_name(master: &MasterKey, token: &str) -> String {
     format!("later-{}", master.copy_name(token))
 }

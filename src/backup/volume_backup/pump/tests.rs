@@ -315,23 +315,3 @@ async fn a_copy_that_was_damaged_between_the_passes_does_not_get_its_name() {
         assert!(!site.copy().exists());
     }
 }
-
-#[test]
-fn a_kubelet_without_the_route_must_be_upgraded() {
-    let error = MirrorError::of("old", Status::from_wire(404, b"404 page not found\n"));
-    assert!(error.is_permanent() && error.to_string().ends_with("upgrade node old"));
-}
-
-#[tokio::test]
-async fn a_bad_request_means_an_old_kubelet_only_for_an_action_that_such_a_kubelet_lacks() {
-    struct Refusing;
-    impl Kubelets for Refusing {
-        fn ask<'a>(&'a self, _: &'a str, _: &'a str, _: Bytes) -> BoxFuture<'a, Result<Bytes, Status>> {
-            Box::pin(async { Err(Status::from_wire(wire::UNKNOWN_ACTION, b"in any wording")) })
-        }
-    }
-    let error = async |action| ask(&Refusing, "old", Question::about("", "", action, &[])).await.unwrap_err();
-
-    assert!(matches!(error(Action::Report).await, MirrorError::Outdated { .. }));
-    assert!(matches!(error(Action::Fence).await, MirrorError::Unavailable { .. }));
-}

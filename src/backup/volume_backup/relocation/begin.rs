@@ -40,8 +40,6 @@ struct Room {
     is_taken: bool,
     /// The free space, including the space of old directories, which give way. `None` if it is unknown.
     bytes: Option<u64>,
-    /// Whether the node verifies a copy or a restore before it gives the directory its name.
-    verifies: bool,
 }
 
 impl From<StepError> for Obstacle {
@@ -118,9 +116,6 @@ impl Relocator {
         if directory != Directory::Present {
             self.keep_old_directories(snap, volume, request).await;
         }
-        if request.mode == Mode::Live {
-            self.old_bytes(&source).await?.ok_or_else(|| outdated(&source))?;
-        }
 
         let Some(claim) = claim_of(snap, volume).filter(|_| request.mode != Mode::Live) else {
             // Without the size, a full disk ends the copy instead.
@@ -145,7 +140,7 @@ impl Relocator {
             join_all(some.iter().map(|node| async move {
                 // One silent node must not hold up a failover.
                 match tokio::time::timeout(INSPECT_TIMEOUT, self.keep_old_on(node.name(), volume, request)).await {
-                    Ok(Ok(()) | Err(MirrorError::Outdated { .. })) => (),
+                    Ok(Ok(())) => (),
                     _ => tracing::warn!(node = node.name(), volume = volume.name(), "cannot look for an old directory"),
                 }
             }))
@@ -181,7 +176,6 @@ impl Relocator {
         for (place, room) in targets.into_iter().zip(rooms) {
             match room {
                 Ok(room) if room.is_taken => obstacle = Some(Obstacle::Waiting(format!("{place} exists"))),
-                Ok(room) if !room.verifies && backup.is_none() => obstacle = obstacle.or(Some(outdated(&place))),
                 Ok(room) if room.bytes.is_some_and(|free| free < bytes) => {
                     let why = format!("node {} has no room for {} MiB", place.node, bytes.div_ceil(1 << 20));
                     obstacle = obstacle.or(Some(Obstacle::Refused(why)));
@@ -191,27 +185,24 @@ impl Relocator {
             }
         }
 
-        let Some((room, target)) = roomy.into_iter().max_by_key(|(room, _)| room.bytes) else {
+        let Some((_, target)) = roomy.into_iter().max_by_key(|(room, _)| room.bytes) else {
             return Err(obstacle.unwrap_or_else(|| Obstacle::Waiting("no node fits".into())));
         };
-        let record = admission.record(Route { source, directory, target, backup }, &self.term())?;
-        Ok(Record { keeps_old: record.keeps_old || !room.verifies, ..record })
+        admission.record(Route { source, directory, target, backup }, &self.term())
     }
 
     async fn room(&self, place: &Place) -> Result<Room, StepError> {
         let state = self.inspect(place).await?;
         let old_bytes = self.old_bytes(place).await?;
-        let bytes = state.free_bytes.map(|free| free.saturating_add(old_bytes.unwrap_or(0)));
-        Ok(Room { is_taken: state.exists, bytes, verifies: old_bytes.is_some() })
+        let bytes = state.free_bytes.map(|free| free.saturating_add(old_bytes));
+        Ok(Room { is_taken: state.exists, bytes })
     }
 
-    /// The size of the old directories on the disk of `place`. `None` if its node runs a version before 0.4.0.
-    async fn old_bytes(&self, place: &Place) -> Result<Option<u64>, StepError> {
+    /// The size of the old directories on the disk of `place`.
+    async fn old_bytes(&self, place: &Place) -> Result<u64, StepError> {
         let asked = pump::old_directories(&*self.ctx.kubelets, &place.node, &place.path);
-        match tokio::time::timeout(INSPECT_TIMEOUT, asked).await.map_err(|_| silent(place))? {
-            Err(MirrorError::Outdated { .. }) => Ok(None),
-            listed => Ok(Some(listed?.iter().fold(0, |sum, old| old.bytes.saturating_add(sum)))),
-        }
+        let listed = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.map_err(|_| silent(place))??;
+        Ok(listed.iter().fold(0, |sum, old| old.bytes.saturating_add(sum)))
     }
 
     pub(super) async fn measure(&self, place: &Place) -> Option<u64> {
@@ -223,7 +214,7 @@ impl Relocator {
         states.first()?.used_bytes
     }
 
-    /// Returns `None` if the node cannot read the directory, or runs a version before 0.5.0.
+    /// Returns `None` if the node cannot read the directory.
     pub(super) async fn last_change(&self, place: &Place) -> Option<LastChange> {
         let request = wire::encode(&LastChangeRequest { last_change_of: place.path.clone() }, &[]);
         let asked = self.ctx.kubelets.ask(&place.node, wire::INSPECT_PATH, request.into());
@@ -240,8 +231,4 @@ impl Relocator {
 
 fn silent(place: &Place) -> StepError {
     StepError::Temporary(format!("node {} does not answer", place.node))
-}
-
-fn outdated(place: &Place) -> Obstacle {
-    Obstacle::Refused(MirrorError::Outdated { node: place.node.clone() }.to_string())
 }

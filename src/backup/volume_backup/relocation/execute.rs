@@ -394,7 +394,7 @@ impl Execution<'_> {
         if placement::is_unwanted(snap, volume) {
             return match pump::identify(&*relocator.ctx.kubelets, &current.node, &current.path).await {
                 Ok(Some(_)) => self.erase(&record.source).await,
-                Ok(None) | Err(MirrorError::Outdated { .. }) => Ok(write(step::keeping_old(record))),
+                Ok(None) => Ok(write(step::keeping_old(record))),
                 Err(error) => Err(error.into()),
             };
         }
@@ -418,7 +418,6 @@ impl Execution<'_> {
                 pump::retire(kubelets, node, path, volume.name(), replacement).await
             };
             match retired.await {
-                Err(MirrorError::Outdated { .. }) => return Ok(write(step::keeping_old(record))),
                 Err(MirrorError::Refused { message, .. }) => {
                     return Ok(write(Record { failure: message, ..step::keeping_old(record) }));
                 }

@@ -67,33 +67,21 @@ const INCOMPLETE_COPY: &str = "IncompleteCopy";
 pub trait Nodes: Send + Sync + 'static {
     fn ask<'a>(&'a self, node: &'a str, volume: &'a LocalVolume) -> BoxFuture<'a, Result<Done, Status>>;
 
-    /// The directories in `dirs`. Without it, those that have no object are not reported.
-    fn list<'a>(&'a self, _node: &'a str, _dirs: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, Status>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
+    /// The directories in `dirs`.
+    fn list<'a>(&'a self, node: &'a str, dirs: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, Status>>;
 
-    /// Returns the body of the answer. Without it, no old directory expires, and clones are not asked what they lack.
-    fn ask_mirror<'a>(
-        &'a self,
-        _node: &'a str,
-        _request: &'a mirror::Request,
-    ) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
-        Box::pin(async { Err(Status::new(Reason::NotFound, "not supported")) })
-    }
+    /// Returns the body of the answer.
+    fn ask_mirror<'a>(&'a self, node: &'a str, request: &'a mirror::Request) -> BoxFuture<'a, Result<Vec<u8>, Status>>;
 
     /// One round of filling `volume` from the VolumeBackup that is the claim's data source.
     fn restore<'a>(
         &'a self,
-        _node: &'a str,
-        _claim: &'a Claim,
-        _volume: &'a LocalVolume,
-    ) -> BoxFuture<'a, Result<JobState, Status>> {
-        Box::pin(async { Ok(JobState::Failed { message: "backups of volumes are not supported".into() }) })
-    }
+        node: &'a str,
+        claim: &'a Claim,
+        volume: &'a LocalVolume,
+    ) -> BoxFuture<'a, Result<JobState, Status>>;
 
-    fn cancel_restore<'a>(&'a self, _node: &'a str, _claim: &'a Claim) -> BoxFuture<'a, Result<JobState, Status>> {
-        Box::pin(async { Ok(JobState::Done) })
-    }
+    fn cancel_restore<'a>(&'a self, node: &'a str, claim: &'a Claim) -> BoxFuture<'a, Result<JobState, Status>>;
 }
 
 struct Provisioner {
@@ -424,30 +412,22 @@ impl Provisioner {
         in_time(self.nodes.ask(node, &request)).await
     }
 
-    /// `None` if the node runs a version before 0.4.0.
     async fn ask_mirror<T: DeserializeOwned>(
         &self,
         node: &str,
         path: &str,
         action: mirror::Action,
-    ) -> Result<Option<T>, Status> {
+    ) -> Result<T, Status> {
         let request = mirror::Request::about(path, action);
-        match in_time(self.nodes.ask_mirror(node, &request)).await {
-            Err(status) if status.is(Reason::NotFound) || status.code() == mirror::UNKNOWN_ACTION => Ok(None),
-            answer => Ok(Some(mirror::decode(&answer?).map_err(Status::internal)?.0)),
-        }
+        let answer = in_time(self.nodes.ask_mirror(node, &request)).await?;
+        Ok(mirror::decode(&answer).map_err(Status::internal)?.0)
     }
 
     /// What users have to know about a clone or a snapshot that is not exact.
     async fn flaw_of_copy(&self, node: &str, path: &str) -> Result<Option<String>, Status> {
         let path = self.config().mark_base(node, path);
-        Ok(match self.ask_mirror::<String>(node, &path, mirror::Action::Report).await? {
-            None => Some(format!(
-                "node {node} runs an older release, which copies no extended attributes, ACLs or capabilities"
-            )),
-            Some(omissions) if omissions.is_empty() => None,
-            Some(omissions) => Some(format!("not copied: {omissions:.1000}")),
-        })
+        let omissions: String = self.ask_mirror(node, &path, mirror::Action::Report).await?;
+        Ok((!omissions.is_empty()).then(|| format!("not copied: {omissions:.1000}")))
     }
 
     /// Lets the scheduler select another node for the claim's pod.

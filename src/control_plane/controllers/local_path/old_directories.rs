@@ -143,7 +143,7 @@ impl Provisioner {
     }
 
     pub(super) async fn old_directories(&self, node: &str) -> Result<Vec<OldDirectory>, Status> {
-        Ok(self.ask_mirror(node, "", Action::ListOld).await?.unwrap_or_default())
+        self.ask_mirror(node, "", Action::ListOld).await
     }
 
     /// Returns no look at a node that is not ready.
@@ -186,7 +186,7 @@ impl Provisioner {
 
     /// What is at the path of the new directory, also as the old directory of a later move; `None` if its node does not say.
     async fn identify(&self, replacement: &Replacement) -> Option<Option<String>> {
-        self.ask_mirror(&replacement.node, &replacement.path, Action::Identify).await.ok().flatten()
+        self.ask_mirror(&replacement.node, &replacement.path, Action::Identify).await.ok()
     }
 }
 

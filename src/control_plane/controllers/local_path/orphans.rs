@@ -17,7 +17,7 @@ use skiff_client::volumes::local::{PROVISIONER, SNAPSHOT_CONTENT, path_of};
 use skiff_client::{EventType, ObjectView, Snapshot};
 use skiff_object::kind::NODE;
 use skiff_object::view::{Node, PersistentVolume, StorageClass};
-use skiff_object::{Key, Reason, TreePath};
+use skiff_object::{Key, TreePath};
 use skiff_volume_api::relocation;
 
 const PERIOD: Duration = Duration::from_secs(3600);
@@ -105,8 +105,6 @@ impl Provisioner {
             let next = dirs.split_off(dirs.len().saturating_sub(DIRS_PER_REQUEST));
             let mut listed = match tokio::time::timeout(TIMEOUT, self.nodes.list(node, &next)).await {
                 Err(_) => return Err(Failure::Error("timed out".into())),
-                // An older kubelet.
-                Ok(Err(status)) if status.is(Reason::NotFound) => break,
                 Ok(listed) => listed?,
             };
             // Whatever a node answers, the walk only descends.

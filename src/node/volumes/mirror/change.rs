@@ -48,8 +48,6 @@ pub enum Kind {
     /// Another name of the file at the path `data`.
     HardLink = 10,
     EndOfLivePass = 11,
-    /// Only sources before version 0.4.0 send it. They leave out extended attributes, so it is refused.
-    UnverifiedEnd = 12,
     Socket = 13,
     /// The character device 0:0, with which overlayfs marks a deleted file. It gives access to nothing.
     Whiteout = 14,

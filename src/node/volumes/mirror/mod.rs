@@ -156,11 +156,9 @@ impl Mirrors {
         if exists(path)? {
             return Ok(omissions::load(&node.state, path)?);
         }
-        let mut targets = self.targets.lock();
-        let target = &mut targets.get_mut(path).filter(|it| it.id == id).ok_or(MirrorError::OutOfStep)?.end;
-        let text = target.verified.as_ref().ok_or(MirrorError::OutOfStep)?.text();
-        target.is_reported = true;
-        Ok(text)
+        let targets = self.targets.lock();
+        let target = &targets.get(path).filter(|it| it.id == id).ok_or(MirrorError::OutOfStep)?.end;
+        Ok(target.verified.as_ref().ok_or(MirrorError::OutOfStep)?.text())
     }
 
     fn locate(&self, path: &Path, id: &str) -> io::Result<Draft> {
@@ -251,9 +249,6 @@ impl Mirrors {
                 self.targets.put(path, &request.id, target);
                 return Err(MirrorError::OutOfStep);
             };
-            if !omissions.is_empty() && !target.is_reported {
-                return Err(io::Error::other(format!("cannot copy {}: upgrade the servers", omissions.text())).into());
-            }
             omissions.save(&node.state, path)?;
             VolumeDir::at(path)?.commit(&target.draft)?;
         }

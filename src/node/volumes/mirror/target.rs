@@ -33,8 +33,6 @@ pub struct Target {
     pub next: Position,
     /// What the draft lacks, once it is on disk and verified after a last pass.
     pub verified: Option<Omissions>,
-    /// Whether the leader has asked for `verified`. One before version 0.4.0 does not, and erases the source.
-    pub is_reported: bool,
     /// The kubelet's directory.
     state: PathBuf,
     file: Option<OpenFile>,
@@ -68,7 +66,6 @@ impl Target {
             draft,
             next,
             verified: None,
-            is_reported: false,
             state: state.to_owned(),
             file: None,
             verifier: Verifier::new(state),
@@ -113,7 +110,6 @@ impl Target {
                 return Err(invalid("a change follows the end of a pass"));
             }
             self.verified = None;
-            self.is_reported = false;
             self.change(&change)?;
         }
         self.next = self.next.next();
@@ -175,7 +171,6 @@ impl Target {
                     found.contents == expected.contents && (has_refusals || found.attributes == expected.attributes)
                 })
             }
-            Kind::UnverifiedEnd => Err(io::Error::other("the source cannot make an exact copy: upgrade its node")),
         }
     }
 
@@ -278,13 +273,5 @@ mod tests {
         apply(Kind::NewFile, Path::new("file"), Path::new("")).unwrap();
 
         assert_eq!(fs::read(&absolute).unwrap(), b"kept");
-    }
-
-    #[test]
-    fn the_last_pass_of_an_older_source_is_refused() {
-        let root = tempfile::tempdir().unwrap();
-        let mut target = Target::new(Dir::open(root.path()).unwrap(), Position { stream: 1, batch: 0 }, root.path());
-        let error = target.change(&Change::without_path(Kind::UnverifiedEnd, 0)).unwrap_err();
-        assert!(error.to_string().ends_with("upgrade its node") && target.verified.is_none());
     }
 }

@@ -17,8 +17,6 @@ use skiff_volume_api::mirror::{self as wire, DirectoryState, Inspect};
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Silent,
-    /// It runs a version before 0.4.0.
-    Outdated,
     Refusing,
     /// It cannot erase a directory or change its limit.
     ReadOnly,
@@ -62,17 +60,16 @@ impl Nodes {
         DirectoryState { exists, ..DirectoryState::default() }
     }
 
-    fn mirror(&self, node: &str, request: &wire::Request, fault: Option<Fault>) -> Result<Tree, Status> {
-        match (&request.action, fault) {
-            (wire::Action::ListOld, Some(Fault::Outdated)) => Err(Status::new(Reason::NotFound, "no such path")),
-            (wire::Action::ListOld, _) => Ok(json!([])),
-            (wire::Action::Report | wire::Action::Identify, _) => Ok("".into()),
-            (wire::Action::Abandon, _) => Ok(Tree::Null),
-            (wire::Action::Retire { .. }, _) => {
+    fn mirror(&self, node: &str, request: &wire::Request) -> Result<Tree, Status> {
+        match &request.action {
+            wire::Action::ListOld => Ok(json!([])),
+            wire::Action::Report | wire::Action::Identify => Ok("".into()),
+            wire::Action::Abandon => Ok(Tree::Null),
+            wire::Action::Retire { .. } => {
                 self.change("Retire", node, &request.path);
                 Ok(Tree::Null)
             }
-            (other, _) => {
+            other => {
                 self.change(&format!("{other:?}"), node, &request.path);
                 Ok(Tree::Null)
             }
@@ -94,7 +91,7 @@ impl Kubelets for Nodes {
                     let request: Inspect = wire::decode(&body).unwrap().0;
                     wire::encode(&[self.inspect(node, &request.paths[0])], &[])
                 }
-                _ => wire::encode(&self.mirror(node, &wire::decode(&body).unwrap().0, fault)?, &[]),
+                _ => wire::encode(&self.mirror(node, &wire::decode(&body).unwrap().0)?, &[]),
             };
             Ok(answer.into())
         })
@@ -257,7 +254,6 @@ async fn a_move_waits_for_a_silent_node_and_is_refused_for_one_that_cannot_copy(
         for (fault, phase, message) in [
             (Fault::Silent, "Pending", format!("node {node} does not answer")),
             (Fault::Refusing, "Failed", format!("node {node}: no such base")),
-            (Fault::Outdated, "Failed", format!("cannot make an exact copy: upgrade node {node}")),
         ] {
             let leader = Leader::of(&moving(""), Some((node, fault))).await;
             leader.step().await.unwrap();
