@@ -221,7 +221,7 @@ impl Setup {
         (Desired { endpoints, entries }, references)
     }
 
-    /// A separate cache: older servers do not let nodes read these resources, and nothing else may wait for them.
+    /// A separate cache: some of these resources may not be defined, and nothing else may wait for them.
     fn watch_routes(&self, scope: &Scope) -> Arc<Cache> {
         let selectors = [&INGRESS, &INGRESS_CLASS, &GATEWAY].map(WatchSelector::all).to_vec();
         let cache = Cache::start(scope, self.client.clone(), self.clock.clone(), selectors);

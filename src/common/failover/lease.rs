@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use skiff_base::version::skiff_release;
+use skiff_base::version::Release;
 use skiff_object::kind::NODE;
 use skiff_object::node_sync::{CURRENT, ONLY_ANNOTATION};
 use skiff_object::view::Node;
 use skiff_object::{Body, Call, ObjectRef, Options, Tree};
 
 pub const ANNOTATION: &str = "failover.skiff.io/lease";
-const FIRST_RELEASE: (u64, u64) = (0, 5);
+const FIRST_RELEASE: Release = Release::new(0, 5);
 
 /// A renewal lasts this long from the moment before its read was sent.
 pub const DURATION: Duration = Duration::from_secs(18);
@@ -76,7 +76,7 @@ pub enum HolderStep {
 #[derive(Clone, Copy)]
 pub struct Leader {
     pub is_enabled: bool,
-    /// The node runs a version without fail-over, as after a rollback, and has no fenced pod left.
+    /// The node's kubelet cannot fence, and no fenced pod is left. An agent that is refused for its age keeps its pods.
     pub is_abandoned: bool,
     pub is_suspect: bool,
     /// This leader has seen this very record for this long, by its monotonic clock.
@@ -85,7 +85,7 @@ pub struct Leader {
 
 /// Returns whether the node's kubelet is of a release with fail-over.
 pub fn is_known_to(node: &Node) -> bool {
-    skiff_release(&node.status.node_info.kubelet_version).is_some_and(|release| release >= FIRST_RELEASE)
+    Release::of(&node.status.node_info.kubelet_version).is_some_and(|release| release >= FIRST_RELEASE)
 }
 
 /// Returns the options of a node's reads and writes. They need a server, which leaves out all of the Node but the lease.

@@ -26,8 +26,6 @@ use skiff_object::{Reason, Status};
 use skiff_transport::relay::{self, Side, Writer};
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
-/// The retry interval for a server without tunnel support, which may be upgraded later.
-const UNSUPPORTED_RETRY: Duration = Duration::from_secs(300);
 /// A session that lasted this long does not count as a failure.
 const SETTLED: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -110,11 +108,7 @@ impl Agent {
                     failures = if began.elapsed() < SETTLED { failures + 1 } else { 1 };
                     RETRY.delay(failures)
                 }
-                Err(SessionError::Unsupported) => {
-                    tracing::debug!(server = authority, "the server does not support tunnels");
-                    UNSUPPORTED_RETRY
-                }
-                Err(SessionError::Failed(status)) => {
+                Err(status) => {
                     failures += 1;
                     tracing::debug!(server = authority, %status, failures, "cannot reach a server");
                     RETRY.delay(failures)
@@ -129,18 +123,14 @@ impl Agent {
         pause.mul_f64(0.5 + (self.rand.next_u64() % 1_000) as f64 / 2_000.0)
     }
 
-    async fn begin(&self, server: &Server) -> Result<Incoming, SessionError> {
+    async fn begin(&self, server: &Server) -> Result<Incoming, Status> {
         let request = Request::post(SESSION).body(Default::default()).map_err(Status::internal)?;
         let asking = server.remote.send(&self.user, request);
         let late = |_| Err(Status::new(Reason::Timeout, "no response"));
         let (head, body) = timeout(RESPONSE_TIMEOUT, asking).await.unwrap_or_else(late)?.into_parts();
         match head.status {
             StatusCode::OK => Ok(body),
-            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Err(SessionError::Unsupported),
-            code => {
-                let bytes = read(body).await?;
-                Err(SessionError::Failed(Status::from_wire(code.as_u16(), &bytes)))
-            }
+            code => Err(Status::from_wire(code.as_u16(), &read(body).await?)),
         }
     }
 
@@ -248,16 +238,3 @@ impl Agent {
 }
 
 const UNKNOWN: HeaderValue = HeaderValue::from_static("unknown error");
-
-/// Why a session could not be opened.
-enum SessionError {
-    /// The server's version does not support tunnels.
-    Unsupported,
-    Failed(Status),
-}
-
-impl From<Status> for SessionError {
-    fn from(status: Status) -> Self {
-        Self::Failed(status)
-    }
-}

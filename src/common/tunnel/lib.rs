@@ -49,7 +49,7 @@ pub const TARGET: &str = "x-skiff-target";
 /// The target name of the node's kubelet, regardless of its address.
 pub const KUBELET: &str = "kubelet";
 /// With this target, a request says that the server has dropped the connection of that ID. The end of the stream cannot
-/// say so while it waits behind data that the target does not read. An older agent refuses the target, to no harm.
+/// say so while it waits behind data that the target does not read.
 const HANG_UP: &str = "hang-up";
 
 /// A server's request for a connection on an agent's node.

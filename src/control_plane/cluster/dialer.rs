@@ -1,6 +1,6 @@
 //! How the API reaches kubelets, pods and services of this cluster.
 //!
-//! Connections use the node's tunnel, to this server or to a peer. Nodes without one, such as older versions, are
+//! Connections use the node's tunnel, to this server or to a peer. Nodes without one are
 //! dialed directly once they have shown that they belong to this cluster and not to a copy. Servers reach each other's
 //! nodes in the same way, so machines need only one open port.
 

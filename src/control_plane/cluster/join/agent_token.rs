@@ -28,7 +28,6 @@ use skiff_store::{Role, Store};
 
 /// Servers send an [`Announcement`] to this path. Only the leader accepts it.
 pub(crate) const ANNOUNCE: &str = "/v1-skiff/token/agent";
-/// A leader of an earlier version refuses until it is upgraded.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 const FILE: &str = "agent-token";
 

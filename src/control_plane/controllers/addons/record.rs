@@ -32,8 +32,7 @@ pub(super) struct Record {
     pub kept: BTreeMap<ObjectId, String>,
 }
 
-/// Stored as `NAME/ID`. Releases up to 0.2 store only the name, and delete the objects of every Addon that has their
-/// name and no file. With the ID in the same field, they leave these Addons alone after a downgrade.
+/// Stored as `NAME/ID`. Releases up to 0.2 stored only the name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Server {
     pub name: String,

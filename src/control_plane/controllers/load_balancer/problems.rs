@@ -48,7 +48,7 @@ impl NodeReports {
     pub fn of(snap: &Snapshot) -> Self {
         let mut reports = Self { nodes: Vec::new(), in_use: BTreeMap::new() };
         for node in snap.list::<Node>("").into_iter().filter(|node| node.is_ready()) {
-            // A node of an earlier version reports nothing, and one of a later version may have other obstacles.
+            // A node of a later version may have other obstacles.
             let text = node.meta().annotation(OBSTACLES_ANNOTATION);
             let obstacles: Obstacles = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
 
