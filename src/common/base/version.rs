@@ -99,11 +99,6 @@ pub fn major_and_minor(version: &str) -> Option<(u64, u64)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Returns those numbers of skiff's part in a [`VERSION`], or `None` for the version of another program.
-pub fn skiff_release(version: &str) -> Option<(u64, u64)> {
-    major_and_minor(version.split_once("+skiff")?.1)
-}
-
 const fn number(text: &str) -> u64 {
     match u64::from_str_radix(text, 10) {
         Ok(number) => number,

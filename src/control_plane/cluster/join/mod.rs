@@ -56,7 +56,7 @@ struct JoinResponse {
     proxy: String,
     serving: String,
     client_ca: String,
-    /// The current server CA. Servers of earlier versions send none.
+    /// The current server CA. A response that an early release has saved has none.
     #[serde(default)]
     server_ca: String,
     network: ClusterNetwork,
@@ -86,11 +86,9 @@ pub struct ClusterNetwork {
     node_ports: RangeInclusive<u16>,
     cluster_dns: Vec<IpAddr>,
     cluster_domain: String,
-    /// Servers of older versions do not send it.
+    /// A response that an early release has saved lacks this field and the next one.
     #[serde(default)]
     backend: Backend,
-    /// `None` from a server that knows no policies. The node enforces them once that is upgraded.
-    #[serde(skip_serializing_if = "Option::is_none")]
     has_policies: Option<bool>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     masquerades_ipv6: bool,

@@ -161,9 +161,8 @@ async fn an_agent_names_the_remedy_for_a_server_that_is_too_old() {
 }
 
 #[test]
-fn a_saved_response_still_tells_that_its_server_knew_no_policies() {
+fn a_saved_response_from_before_network_policies_enforces_them() {
     let old = r#"{"clusterCidrs":[],"serviceCidrs":[],"nodePorts":[1,2],"clusterDns":[],"clusterDomain":""}"#;
     let network: super::ClusterNetwork = serde_json::from_str(old).unwrap();
-    assert!(!serde_json::to_string(&network).unwrap().contains("hasPolicies"));
     assert!(NetworkConfig::from(network).has_policies);
 }
