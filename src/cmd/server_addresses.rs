@@ -39,7 +39,7 @@ pub fn hold_vip(scope: &Scope, server: &Server, client: Client) {
 
     let (wanted, receiver) = watch::channel(BTreeSet::new());
     let peers = watch::Sender::new(servers(&server.peer_client));
-    let obstacles = lb::start_among(scope, &config.node.name, receiver, peers.subscribe(), OnStop::Release);
+    let obstacles = lb::start(scope, &config.node.name, receiver, peers.subscribe(), OnStop::Release);
 
     let store = server.api.store.clone();
     scope.supervise("control plane VIP", move || follow_health(store.clone(), ips.clone(), wanted.clone()));

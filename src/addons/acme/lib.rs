@@ -23,7 +23,7 @@ use std::fmt;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
 pub use controller::start;
-pub use dns::{DnsError, DnsProvider};
+pub use dns::DnsProvider;
 pub use secret::certificate_pem;
 pub use state::{Problem, problems};
 

@@ -116,7 +116,7 @@ struct Challenge {
 
 impl Shared {
     /// Leaves the nodes only the answers of running orders.
-    pub async fn withdraw_answers(&self, client: &Client) -> Result<(), Status> {
+    pub(crate) async fn withdraw_answers(&self, client: &Client) -> Result<(), Status> {
         let answers = self.answers.lock().await;
         let published = client.find(&CONFIG_MAP, ACME_CHALLENGES_NAMESPACE, ACME_CHALLENGES).await?;
         let published = published.map(|config_map| config_map.tree());

@@ -52,12 +52,12 @@ impl Certificate {
         })
     }
 
-    pub fn has_names(&self, names: &[String]) -> bool {
+    pub(crate) fn has_names(&self, names: &[String]) -> bool {
         names.iter().all(|name| self.names.contains(name))
     }
 
     /// When `1 / parts` of its lifetime is left.
-    pub fn last_part(&self, parts: i64) -> i64 {
+    pub(crate) fn last_part(&self, parts: i64) -> i64 {
         self.ends_secs - (self.ends_secs - self.begins_secs) / parts
     }
 }

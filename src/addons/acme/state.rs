@@ -127,7 +127,7 @@ impl State {
     }
 
     /// A staging server's limits are not those of the real one.
-    pub fn use_directory(&mut self, url: &str) {
+    pub(crate) fn use_directory(&mut self, url: &str) {
         let directory = digest(url.as_bytes());
         if self.directory != directory {
             self.directory = directory;
@@ -137,7 +137,7 @@ impl State {
     }
 
     /// Forgets old orders, and the times that only a clock that was ahead can have written.
-    pub fn expire(&mut self, now: i64) {
+    pub(crate) fn expire(&mut self, now: i64) {
         for budget in self.namespaces.values_mut() {
             budget.issued.retain(|at| (now - WEEK + 1..now + WEEK).contains(at));
             budget.failed.retain(|at| (now - HOUR + 1..now + HOUR).contains(at));
@@ -160,7 +160,7 @@ impl State {
     }
 
     /// The budget that keeps an ACME order waiting the longest. No other namespace can delay a renewal.
-    pub fn exhausted(&self, order: &Order, weekly_limit: usize) -> Option<Exhausted> {
+    pub(crate) fn exhausted(&self, order: &Order, weekly_limit: usize) -> Option<Exhausted> {
         let none = Budget::default();
         let own = self.namespaces.get(order.key.namespace()).unwrap_or(&none);
         let mut all = Budget::default();
@@ -194,7 +194,7 @@ impl State {
     }
 
     /// Charges an ACME order for both outcomes: other orders start before it ends, and nobody may learn how it did.
-    pub fn charge(&mut self, order: &Order, now: i64) {
+    pub(crate) fn charge(&mut self, order: &Order, now: i64) {
         let budget = self.budget(order);
         budget.failed.push(now);
         if !order.is_renewal {
@@ -203,7 +203,7 @@ impl State {
     }
 
     /// Takes back the outcome that the order did not have. A namespace has one order at a time, so that is its last.
-    pub fn refund(&mut self, order: &Order, certificate: Option<&Certificate>) {
+    pub(crate) fn refund(&mut self, order: &Order, certificate: Option<&Certificate>) {
         let budget = self.budget(order);
         if certificate.is_some() {
             budget.failed.pop();
@@ -230,7 +230,7 @@ impl State {
     }
 
     /// Without `advice`, an earlier one stays.
-    pub fn advised(&mut self, secret: &str, certificate: &Certificate, advice: Option<Advice>, now: i64) {
+    pub(crate) fn advised(&mut self, secret: &str, certificate: &Certificate, advice: Option<Advice>, now: i64) {
         // The certificate may have been replaced since the question.
         let record = self.certificates.get_mut(secret).filter(|it| it.fingerprint == certificate.fingerprint);
         let Some(record) = record else { return };
@@ -257,14 +257,14 @@ impl State {
 }
 
 impl Record {
-    pub fn forget_failures(&mut self) {
+    pub(crate) fn forget_failures(&mut self) {
         self.failures = 0;
         self.retry_at = 0;
         self.limited_until = 0;
         self.error.clear();
     }
 
-    pub fn renewal_time(&self, certificate: &Certificate) -> i64 {
+    pub(crate) fn renewal_time(&self, certificate: &Certificate) -> i64 {
         let time = if self.advised_for == certificate.fingerprint {
             self.renew_at.min(certificate.last_part(10))
         } else {
@@ -280,7 +280,7 @@ impl Record {
 }
 
 impl Budget {
-    pub fn last_order(&self) -> i64 {
+    pub(crate) fn last_order(&self) -> i64 {
         self.issued.iter().chain(&self.failed).copied().max().unwrap_or(0)
     }
 }

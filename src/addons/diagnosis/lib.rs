@@ -44,8 +44,9 @@ use std::collections::BTreeSet;
 use addons::{ADDON, HELM_CHART, HELM_CHART_CONFIG};
 use claims::VOLUME_SNAPSHOT;
 use conditions::PLAN;
-pub use observed::{Lines, Log, Observed, Questions, RECENT_LOG_SECS, Sockets};
-pub use problem::{Diagnosis, Link, Problem};
+pub use observed::{Lines, Log, RECENT_LOG_SECS, Sockets};
+use problem::Link;
+pub use problem::{Diagnosis, Problem};
 pub use reader::{Objects, Verdict};
 use reader::{Reader, mentions};
 use skiff_object::kind::{

@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The objects of all namespaces, for a look at each. `None` if the reader may not know.
-    pub fn everywhere(&self, kind: &Kind) -> Option<&'a [ObjectRef]> {
+    pub(crate) fn everywhere(&self, kind: &Kind) -> Option<&'a [ObjectRef]> {
         let all = self.listed_everywhere(kind)?;
         self.spend(all.len() * LOOK_WORK);
         Some(all)
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Self::find`], but also outside of the namespace that is examined.
-    pub fn find_anywhere(&self, kind: &Kind, namespace: &str, name: &str) -> Lookup<'a> {
+    pub(crate) fn find_anywhere(&self, kind: &Kind, namespace: &str, name: &str) -> Lookup<'a> {
         let Some(all) = self.listed_everywhere(kind) else { return self.find(kind, namespace, name) };
         self.spend(SEARCH_WORK);
         Lookup::first_of(starting_with(all, &kind.key(namespace, name)), name)
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `None` if the reader may not know.
-    pub fn selected(&self, namespace: &str, selector: &LabelSelector) -> Option<Vec<&'a ObjectRef>> {
+    pub(crate) fn selected(&self, namespace: &str, selector: &LabelSelector) -> Option<Vec<&'a ObjectRef>> {
         let all = self.range(&POD, namespace, "")?;
         let index = self.labelled_pods.get_or_init(|| by_label(self.all(&POD)));
         let with_label = |(key, value)| index.get(&Label { namespace, key, value }).map_or(&[][..], Vec::as_slice);
@@ -204,14 +204,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Accounts for matching the selector so many times, if the limit allows that.
-    pub fn may_match(&self, selector: &LabelSelector, times: usize) -> bool {
+    pub(crate) fn may_match(&self, selector: &LabelSelector, times: usize) -> bool {
         let values: usize = selector.match_expressions.iter().map(|it| 1 + it.values.len()).sum();
         self.spend(times.saturating_mul(selector.match_labels.len() + values));
         !self.is_spent()
     }
 
     /// Accounts for a search in the object's JSON, if the limit allows that.
-    pub fn may_scan(&self, object: &ObjectRef) -> bool {
+    pub(crate) fn may_scan(&self, object: &ObjectRef) -> bool {
         self.spend(object.bytes_len() / SCAN_SPEEDUP);
         !self.is_spent()
     }
@@ -247,7 +247,7 @@ impl<'a> Reader<'a> {
         events
     }
 
-    pub fn age_secs(&self, object: &ObjectRef) -> i64 {
+    pub(crate) fn age_secs(&self, object: &ObjectRef) -> i64 {
         self.secs_from(object.meta().creation_timestamp.unwrap_or(self.now))
     }
 
@@ -263,20 +263,20 @@ impl<'a> Reader<'a> {
     }
 
     /// The message of the newest warning, unless it is too old to say anything about the present.
-    pub fn recent_warning(&self, object: &ObjectRef) -> Option<String> {
+    pub(crate) fn recent_warning(&self, object: &ObjectRef) -> Option<String> {
         let warning = self.events(object).into_iter().find(|event| event.is_warning)?;
         (self.secs_from(warning.time) < RECENT_SECS).then_some(warning.message)
     }
 
-    pub fn spend(&self, work: usize) {
+    pub(crate) fn spend(&self, work: usize) {
         self.work.set(self.work.get().saturating_add(work));
     }
 
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.work.get() > WORK_MAX
     }
 
-    pub fn note_starting(&self) {
+    pub(crate) fn note_starting(&self) {
         self.found.borrow_mut().starting = true;
     }
 
@@ -293,7 +293,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn conclude(self) -> Diagnosis {
+    pub(crate) fn conclude(self) -> Diagnosis {
         let unlisted = subjects().chain([&EVENT]).filter(|kind| self.listed(kind).is_none());
         let not_checked = unlisted.map(|kind| kind.plural.to_string()).collect();
         let incomplete = self.is_spent();

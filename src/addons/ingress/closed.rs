@@ -34,18 +34,18 @@ impl ClosedAddresses {
         Self { pod_networks: pod_networks.to_vec(), services: HashMap::new(), node_ports: HashMap::new() }
     }
 
-    pub fn add_service(&mut self, namespace: &str, ips: impl Iterator<Item = IpAddr>, ports: Vec<u16>) {
+    pub(crate) fn add_service(&mut self, namespace: &str, ips: impl Iterator<Item = IpAddr>, ports: Vec<u16>) {
         let shared = Arc::new(ServicePorts { namespace: namespace.to_owned(), ports });
         ips.for_each(|ip| self.services.entry(ip).or_default().push(shared.clone()));
     }
 
-    pub fn add_node_port(&mut self, namespace: &str, port: u16) {
+    pub(crate) fn add_node_port(&mut self, namespace: &str, port: u16) {
         self.node_ports.entry(port).or_default().push(namespace.to_owned());
     }
 }
 
 impl Restriction {
-    pub fn forbids(&self, address: SocketAddr) -> bool {
+    pub(crate) fn forbids(&self, address: SocketAddr) -> bool {
         let ClosedAddresses { pod_networks, services, node_ports } = &*self.addresses;
         let ip = address.ip().to_canonical();
         let is_foreign = |namespace: &String| *namespace != self.namespace;

@@ -58,12 +58,12 @@ impl Expression {
     }
 
     /// What parsing `text` costs, in the unit of [`Self::size`], also if it turns out to be invalid.
-    pub fn parsing_cost(text: &str) -> u64 {
+    pub(crate) fn parsing_cost(text: &str) -> u64 {
         (50 + text.len() as u64 / 4 + wide_classes(text) * WIDE_CLASS_SIZE).min(2 * SIZE_MAX)
     }
 
     /// The text and anchor of an expression that matches the same in any case. `None` if this one does.
-    pub fn ignoring_case(&self) -> Option<(String, Anchor)> {
+    pub(crate) fn ignoring_case(&self) -> Option<(String, Anchor)> {
         (self.anchor != Anchor::Start).then(|| (format!("(?i){}", self.text), self.anchor))
     }
 
@@ -91,7 +91,7 @@ impl Expression {
     }
 
     /// Returns the offset and the groups of each match, as far as the budget reaches.
-    pub fn all_groups<'t>(&self, text: &'t str, budget: &mut Budget) -> Vec<(usize, Vec<&'t str>)> {
+    pub(crate) fn all_groups<'t>(&self, text: &'t str, budget: &mut Budget) -> Vec<(usize, Vec<&'t str>)> {
         let mut all = Vec::new();
         let mut matches = self.regexp.find_all(text);
         // One pass finds a match, and another its groups.
@@ -106,25 +106,25 @@ impl Expression {
         all
     }
 
-    pub fn cost(&self, text: &str) -> u64 {
+    pub(crate) fn cost(&self, text: &str) -> u64 {
         self.size * text.len() as u64
     }
 }
 
 impl Budget {
     /// For a thread that serves other clients too: a few milliseconds.
-    pub const SHARED_THREAD: Self = Self(Some(250_000));
+    pub(crate) const SHARED_THREAD: Self = Self(Some(250_000));
     /// About half a second.
-    pub const OWN_THREAD: Self = Self(Some(50_000_000));
+    pub(crate) const OWN_THREAD: Self = Self(Some(50_000_000));
 
     /// Returns whether the budget had that many steps. If not, it stays exceeded.
-    pub fn spend(&mut self, steps: u64) -> bool {
+    pub(crate) fn spend(&mut self, steps: u64) -> bool {
         self.0 = self.0.and_then(|left| left.checked_sub(steps));
         self.0.is_some()
     }
 
     /// If so, a match may have been missed, and no result can be used.
-    pub fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.0.is_none()
     }
 }

@@ -83,7 +83,7 @@ impl<'r, 't> Search<'r, 't> {
     }
 
     /// Returns the first of the `routers` that matches and has a higher priority than `best`, or else `best`.
-    pub fn outrank(
+    pub(crate) fn outrank(
         &mut self,
         best: Option<&'t Route>,
         routers: &'t [Route],
@@ -94,7 +94,7 @@ impl<'r, 't> Search<'r, 't> {
     }
 
     /// Whether the request would have got `chosen` with any other path.
-    pub fn is_independent_of_path(&self, chosen: &Route) -> bool {
+    pub(crate) fn is_independent_of_path(&self, chosen: &Route) -> bool {
         let reads_path = |condition: &Condition| matches!(condition, Condition::Rule(rule) if rule.reads_path());
         !self.has_passed
             && !chosen.conditions.iter().any(reads_path)
@@ -102,7 +102,7 @@ impl<'r, 't> Search<'r, 't> {
     }
 
     /// The rules whose guards the request has to pass besides those of `chosen`. `None` if there are too many.
-    pub fn into_missed(mut self, chosen: &Rule) -> Option<Vec<&'t Rule>> {
+    pub(crate) fn into_missed(mut self, chosen: &Rule) -> Option<Vec<&'t Rule>> {
         if self.missed.len() > MISSED_MAX {
             return None;
         }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::feed;
 use super::owner::ProxyOwner;
-pub use super::owner::{CANNOT_LISTEN, FailedPorts, PORT_UNAVAILABLE, UNUSABLE_PORT, cannot_listen_on};
+pub use super::owner::{FailedPorts, PORT_UNAVAILABLE, UNUSABLE_PORT, cannot_listen_on};
 use super::process::{KIND, Settings};
 use super::server::Reporter;
 use super::traefik::state::State;

@@ -30,7 +30,7 @@ pub enum PathRewrite {
 }
 
 impl PathMatch {
-    pub fn exact(path: &str) -> Self {
+    pub(crate) fn exact(path: &str) -> Self {
         Self::Exact(normalize(path).as_deref().unwrap_or(path).into())
     }
 
@@ -43,7 +43,7 @@ impl PathMatch {
     }
 
     /// 0 for an expression.
-    pub fn literal_len(&self) -> usize {
+    pub(crate) fn literal_len(&self) -> usize {
         match self {
             Self::Exact(path) | Self::Prefix(path) | Self::Text(path) => path.len(),
             Self::Regex(_) | Self::Start(_) => 0,
@@ -51,7 +51,7 @@ impl PathMatch {
     }
 
     /// Whether all paths that it matches begin with more than `/`.
-    pub fn is_below_root(&self) -> bool {
+    pub(crate) fn is_below_root(&self) -> bool {
         self.start().len() > 1
     }
 

@@ -40,7 +40,7 @@ pub enum Certificate {
 }
 
 impl Reservation {
-    pub fn excludes(&self, ingress: &Source, certificate: Certificate) -> bool {
+    pub(crate) fn excludes(&self, ingress: &Source, certificate: Certificate) -> bool {
         let namespace = ingress.namespace();
         if namespace == self.owner.namespace() || self.access.owners.iter().any(|owner| owner == namespace) {
             return false;

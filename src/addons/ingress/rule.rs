@@ -179,7 +179,7 @@ pub struct Mirror {
 pub struct Sequence(AtomicU32);
 
 impl Sequence {
-    pub fn starting_at(first: u32) -> Self {
+    pub(crate) fn starting_at(first: u32) -> Self {
         Self(AtomicU32::new(first))
     }
 
@@ -195,7 +195,7 @@ impl Sequence {
 
 impl Filter {
     /// Whether the filter keeps some clients out.
-    pub fn is_guard(&self) -> bool {
+    pub(crate) fn is_guard(&self) -> bool {
         match self {
             Self::Middleware(middleware) => middleware.is_guard(),
             _ => {
@@ -205,7 +205,7 @@ impl Filter {
     }
 
     /// Returns whether the filter may answer all requests, so that its backend need not exist.
-    pub fn is_redirect(&self) -> bool {
+    pub(crate) fn is_redirect(&self) -> bool {
         match self {
             Self::Middleware(middleware) => {
                 matches!(**middleware, Middleware::Redirect(Redirection { target: RedirectTarget::Url(_), .. }))
@@ -214,20 +214,20 @@ impl Filter {
         }
     }
 
-    pub fn authenticates(&self) -> bool {
+    pub(crate) fn authenticates(&self) -> bool {
         matches!(self, Self::Auth(_)) || matches!(self, Self::Middleware(middleware) if middleware.authenticates())
     }
 }
 
 impl Reach {
-    pub fn includes(self, is_tls: bool) -> bool {
+    pub(crate) fn includes(self, is_tls: bool) -> bool {
         self == Self::Both || self == if is_tls { Self::Tls } else { Self::Plain }
     }
 }
 
 impl Rule {
     /// The filters that keep some clients out, also those of its backends.
-    pub fn guards(&self) -> impl Iterator<Item = &Filter> {
+    pub(crate) fn guards(&self) -> impl Iterator<Item = &Filter> {
         let of_backends = self.backends.iter().flat_map(|backend| &backend.filters);
         self.filters.iter().chain(of_backends).filter(|filter| filter.is_guard())
     }
@@ -237,19 +237,19 @@ impl Rule {
         self.frontend == frontend && self.policy.reach.includes(is_tls)
     }
 
-    pub fn has_guards(&self) -> bool {
+    pub(crate) fn has_guards(&self) -> bool {
         self.guards().next().is_some()
     }
 
     /// Whether the guards are known to be the same. All paths of an Ingress have the same, except those that are closed.
-    pub fn shares_guards(&self, other: &Self) -> bool {
+    pub(crate) fn shares_guards(&self, other: &Self) -> bool {
         let is_closed = |rule: &Self| rule.filters.iter().any(|filter| matches!(filter, Filter::Respond(_)));
         let is_same_ingress = *self.source.kind == INGRESS && self.source.object.key() == other.source.object.key();
         std::ptr::eq(self, other) || (is_same_ingress && is_closed(self) == is_closed(other))
     }
 
     /// Whether more than the backend depends on how the path of a request is read.
-    pub fn reads_path(&self) -> bool {
+    pub(crate) fn reads_path(&self) -> bool {
         let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
         let reads_path = |filter: &Filter| match filter {
             Filter::Middleware(middleware) if matches!(**middleware, Middleware::Path(_)) => true,

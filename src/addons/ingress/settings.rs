@@ -100,13 +100,13 @@ impl<'a> Annotations<'a> {
     }
 
     /// As [`Self::take`], for a value of any length.
-    pub fn take_list<T>(&mut self, name: &str, parse: impl Fn(&str) -> Parsed<T>) -> Option<T> {
+    pub(crate) fn take_list<T>(&mut self, name: &str, parse: impl Fn(&str) -> Parsed<T>) -> Option<T> {
         let (name, value) = self.unread.remove(self.unread.iter().position(|(key, _)| key.eq_ignore_ascii_case(name))?);
         let invalid = |expected| format!("must be {expected}, not {:?}", format!("{value:.200}"));
         parse(value).map_err(|expected| self.invalid.push((name, value, invalid(expected)))).ok()
     }
 
-    pub fn unused(self) -> impl Iterator<Item = Unused<'a>> {
+    pub(crate) fn unused(self) -> impl Iterator<Item = Unused<'a>> {
         let prefix = self.prefix;
         let unused = move |name, value, reason, why: &str| Unused {
             name,

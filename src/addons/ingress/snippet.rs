@@ -72,7 +72,7 @@ pub enum Step {
 
 impl Step {
     /// Whether it answers every request. An expression is judged by two paths that have nothing in common.
-    pub fn answers_all(&self) -> bool {
+    pub(crate) fn answers_all(&self) -> bool {
         match self {
             Self::Redirect(..) | Self::Respond(..) => true,
             Self::Rewrite(paths, _, AfterRewrite::Redirect(_)) => {
@@ -164,11 +164,11 @@ impl Snippets {
 
 impl Snippet {
     /// Whether it matters for requests that no path of an Ingress matches.
-    pub fn may_answer(&self) -> bool {
+    pub(crate) fn may_answer(&self) -> bool {
         !self.block.steps.is_empty() || !self.locations.is_empty()
     }
 
-    pub fn refuses_paths(&self) -> bool {
+    pub(crate) fn refuses_paths(&self) -> bool {
         self.locations.iter().any(|location| location.loose_path.is_some())
     }
 }

@@ -35,7 +35,7 @@ pub enum Readings<'a> {
 }
 
 impl LooseMatch {
-    pub fn exact(path: &str) -> Self {
+    pub(crate) fn exact(path: &str) -> Self {
         Self::Exact(loosen(path).trim_end_matches('/').into())
     }
 

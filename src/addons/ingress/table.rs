@@ -233,12 +233,12 @@ impl Table {
     }
 
     /// Whether a Gateway has `host`, even if it lets Ingresses use it.
-    pub fn is_reserved(&self, host: &str) -> bool {
+    pub(crate) fn is_reserved(&self, host: &str) -> bool {
         self.reservations.matching(host).next().is_some()
     }
 
     /// Whether no Ingress decides what happens to TLS connections for `host`.
-    pub fn lacks_certificate(&self, host: &str) -> bool {
+    pub(crate) fn lacks_certificate(&self, host: &str) -> bool {
         self.tls_of_ingress(host).is_none()
     }
 
@@ -360,13 +360,13 @@ impl Table {
         self.addresses.get(&local.ip()).copied().unwrap_or_default()
     }
 
-    pub fn entry_point(&self, local: SocketAddr) -> Option<&EntryPoint> {
+    pub(crate) fn entry_point(&self, local: SocketAddr) -> Option<&EntryPoint> {
         self.entry_points.get(&local.port()).filter(|_| !matches!(self.frontend(local), Frontend::Dedicated(_)))
     }
 
     /// Returns the filters of the HTTPS port for a plain request that was spared its redirect there: a proxy has ended
     /// TLS, or the path is that of a challenge. Fails if that port would need a client certificate.
-    pub fn filters_of_skipped_port(
+    pub(crate) fn filters_of_skipped_port(
         &self,
         local: SocketAddr,
         route: &Route,
@@ -389,7 +389,7 @@ impl Table {
         Ok(self.entry_points.get(&port).map_or(&[], |it| &it.filters))
     }
 
-    pub fn trusted_proxies(&self, local: SocketAddr) -> &[IpNet] {
+    pub(crate) fn trusted_proxies(&self, local: SocketAddr) -> &[IpNet] {
         self.entry_point(local).map_or(&self.settings.trusted_proxies, |entry_point| &entry_point.trusted_proxies)
     }
 
@@ -399,13 +399,13 @@ impl Table {
     }
 
     /// The first object that needs a port, at any address.
-    pub fn user_of(&self, number: u16) -> Option<&Source> {
+    pub(crate) fn user_of(&self, number: u16) -> Option<&Source> {
         let ((found, _), port) = self.ports.range((number, Frontend::Shared)..).next()?;
         (*found == number).then_some(&port.source)
     }
 
     /// Puts the routes of each host in the order of their precedence, and otherwise leaves them as they were added.
-    pub fn sort_routes(&mut self) {
+    pub(crate) fn sort_routes(&mut self) {
         let listeners = self.ports.values_mut().flat_map(|port| port.listeners.0.values_mut());
         let hosts = listeners.map(|listener| &mut listener.routes).chain([&mut self.ingress_routes]);
         for routes in hosts.flat_map(|hosts| hosts.0.values_mut()) {
@@ -462,7 +462,7 @@ impl Route {
     }
 
     /// A route that comes before all others of its host.
-    pub fn overriding(rule: Arc<Rule>) -> Self {
+    pub(crate) fn overriding(rule: Arc<Rule>) -> Self {
         Self { precedence: [usize::MAX; 5], priority: i64::MAX, ..Self::fallback(rule) }
     }
 }
@@ -487,7 +487,7 @@ impl<T> HostMap<T> {
         self.0.get(pattern.trim_start_matches('*'))
     }
 
-    pub fn get_or_insert(&mut self, pattern: &str, new: impl FnOnce() -> T) -> &mut T {
+    pub(crate) fn get_or_insert(&mut self, pattern: &str, new: impl FnOnce() -> T) -> &mut T {
         self.0.entry(pattern.trim_start_matches('*').into()).or_insert_with(new)
     }
 

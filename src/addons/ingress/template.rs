@@ -61,7 +61,7 @@ impl Template {
     }
 
     /// The replacement of a rewrite. It gets the query of the request, unless it ends with `?`.
-    pub fn parse_replacement(text: &str) -> Option<Self> {
+    pub(crate) fn parse_replacement(text: &str) -> Option<Self> {
         if let Some(text) = text.strip_suffix('?') {
             return Self::parse(text);
         }
@@ -75,11 +75,11 @@ impl Template {
         Some(template)
     }
 
-    pub fn has_groups(&self) -> bool {
+    pub(crate) fn has_groups(&self) -> bool {
         self.1.iter().any(|(variable, _)| matches!(variable, Variable::Group(_)))
     }
 
-    pub fn expand(&self, values: &Values<'_>) -> String {
+    pub(crate) fn expand(&self, values: &Values<'_>) -> String {
         let mut text = self.0.clone();
         for (variable, after) in &self.1 {
             text.push_str(&values.of(variable));

@@ -75,12 +75,12 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
-    pub fn required_client(&self) -> Option<Fingerprint> {
+    pub(crate) fn required_client(&self) -> Option<Fingerprint> {
         self.validation.as_ref().map(|validation| validation.id)
     }
 
     /// `passed` is the validation of a handshake, which may have been for another host.
-    pub fn admits(&self, passed: Option<Fingerprint>) -> bool {
+    pub(crate) fn admits(&self, passed: Option<Fingerprint>) -> bool {
         !self.is_closed && self.required_client().is_none_or(|required| passed == Some(required))
     }
 }

@@ -19,7 +19,7 @@ pub struct Point {
 }
 
 #[derive(Debug, Default)]
-pub struct History(VecDeque<Point>);
+pub(crate) struct History(VecDeque<Point>);
 
 impl History {
     /// Adds a point if it is newer than the last one.

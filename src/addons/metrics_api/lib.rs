@@ -6,9 +6,9 @@
 //! `api::subresources::metrics` serves the API; this module uses neither sockets nor the store.
 
 pub mod history;
-pub mod reading;
+mod reading;
 mod samples;
-pub mod usage;
+mod usage;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

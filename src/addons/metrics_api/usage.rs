@@ -52,7 +52,7 @@ impl Pair {
         Self { last: new, before }
     }
 
-    pub fn has_before(&self) -> bool {
+    pub(crate) fn has_before(&self) -> bool {
         self.before.is_some()
     }
 
@@ -94,7 +94,7 @@ impl PodUsage {
     }
 
     /// All containers together.
-    pub fn total(&self) -> Usage {
+    pub(crate) fn total(&self) -> Usage {
         let sum = |of: fn(&Usage) -> u64| self.containers.iter().map(|(_, usage)| of(usage)).sum::<u64>();
         Usage {
             at_nanos: self.at_nanos,

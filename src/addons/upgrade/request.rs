@@ -87,7 +87,7 @@ impl Request {
         format!("{}/{}/{}/{:?}/{}", self.plan, self.generation, self.version, self.phase, self.since.as_secs())
     }
 
-    pub fn response(&self, node: &Meta) -> Option<Response> {
+    pub(crate) fn response(&self, node: &Meta) -> Option<Response> {
         Response::of(node).filter(|response| response.id == self.id())
     }
 }

@@ -58,11 +58,6 @@ impl Ledger {
         Ok(Self { incarnation, entries: entries.collect() })
     }
 
-    /// Makes the server forget its snapshots, which then stay.
-    pub fn discard(base: &Path) -> Result<(), FileError> {
-        fs::remove_if_exists(&path(base))
-    }
-
     /// Whether the file of this name in `place` is this server's own.
     pub fn owns(&self, file: &str, place: Place) -> bool {
         // Under a name without a tag, the destination may have what another server saved in the same second.

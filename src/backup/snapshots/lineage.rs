@@ -78,7 +78,7 @@ impl Lineage {
     }
 
     /// Whether `other` is of an ancestor, and this incarnation has taken it over or was restored in its place.
-    pub fn descends_from(&self, other: &Self) -> bool {
+    pub(crate) fn descends_from(&self, other: &Self) -> bool {
         self.cluster == other.cluster
             && self.ancestors.get(&other.incarnation).is_some_and(|last| other.revision <= *last)
     }
@@ -115,7 +115,7 @@ impl Saved {
     }
 
     /// Whether all evidence says that this snapshot supersedes `other`.
-    pub fn follows(&self, other: &Self) -> bool {
+    pub(crate) fn follows(&self, other: &Self) -> bool {
         let own = &self.lineage;
         let others = &other.lineage;
         let is_same_incarnation = own.cluster == others.cluster && own.incarnation == others.incarnation;

@@ -66,12 +66,12 @@ impl Name {
     }
 }
 
-pub fn is_snapshot(file: &str) -> bool {
+pub(crate) fn is_snapshot(file: &str) -> bool {
     file.ends_with(PLAIN) || file.ends_with(COMPRESSED)
 }
 
 /// Whether `file` is a snapshot of `node` that was not written to its end.
-pub fn is_partial_of(file: &str, node: &str) -> bool {
+pub(crate) fn is_partial_of(file: &str, node: &str) -> bool {
     let name = file.strip_suffix(".partial").and_then(Name::parse);
     name.is_some_and(|name| name.series.ends_with(&format!("-{node}")))
 }
@@ -116,18 +116,6 @@ impl Retention<'_> {
     }
 }
 
-/// Snapshots of any server beyond the newest `keep` with this prefix, oldest first. An empty prefix selects all.
-///
-/// It goes by the names alone. skiff itself deletes by [`crate::Ledger::beyond_newest`].
-pub fn beyond_newest(files: Vec<String>, prefix: &str, keep: usize) -> Vec<String> {
-    let start = if prefix.is_empty() { String::new() } else { format!("{prefix}-") };
-    let named = files.into_iter().filter_map(|file| Some((Name::parse(&file)?, file)));
-    let mut named: Vec<(Name, String)> = named.filter(|(name, _)| name.series.starts_with(&start)).collect();
-    named.sort_by_key(|(name, _)| name.secs);
-    named.truncate(named.len().saturating_sub(keep));
-    named.into_iter().map(|(_, file)| file).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,10 +139,6 @@ mod tests {
         files.extend([of("daily", "a-b", 1), of("on-demand", "a", 1), "daily-a-x.snapshot".into(), "notes".into()]);
         let sized: Vec<(String, u64)> = files.iter().map(|file| (file.clone(), 5)).collect();
         assert_eq!(expired(&sized, 4, UNBOUNDED), ["daily-a-7.snapshot", "daily-a-8.snapshot.gz"]);
-        assert_eq!(
-            beyond_newest(files, "daily", 4),
-            ["daily-a-b-1.snapshot", "daily-a-7.snapshot", "daily-a-8.snapshot.gz"]
-        );
     }
 
     #[test]

@@ -32,7 +32,7 @@ impl History {
     }
 
     /// Returns when the pause after a failure ends.
-    pub fn retry_time(&self, now: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn retry_time(&self, now: Timestamp) -> Option<Timestamp> {
         let (time, count) = self.failure.filter(|(time, _)| !is_future(*time, now))?;
         Some(time + RETRY.delay(count))
     }

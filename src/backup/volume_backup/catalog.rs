@@ -76,16 +76,16 @@ impl Entry {
         }
     }
 
-    pub fn flaw(&self) -> Option<Flaw> {
+    pub(crate) fn flaw(&self) -> Option<Flaw> {
         self.consistency.is_none().then_some(Flaw::Altered)
     }
 
-    pub fn rank(&self, now: Timestamp) -> Rank {
+    pub(crate) fn rank(&self, now: Timestamp) -> Rank {
         self.provenance.rank(self.time, now)
     }
 
     /// `None` for a backup of a version before 0.4.
-    pub fn kinship(&self, identity: &Identity) -> Option<Kinship> {
+    pub(crate) fn kinship(&self, identity: &Identity) -> Option<Kinship> {
         let incarnation = &self.provenance.incarnation;
         (!incarnation.is_empty()).then(|| identity.kinship(incarnation))
     }
@@ -96,7 +96,7 @@ impl Entry {
 }
 
 impl Listing {
-    pub fn add_snapshot(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn add_snapshot(&mut self, snapshot: &Snapshot) {
         if snapshot.is_of_volume {
             self.add(&snapshot.id, snapshot.time, &snapshot.tags, snapshot.bytes);
         }
@@ -144,12 +144,12 @@ impl Listing {
     }
 
     /// The files that restic has left out of its list.
-    pub fn unreadable(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = &String> {
         self.ids.iter().filter(|id| !self.parents.contains_key(*id))
     }
 
     /// Whether the tags show that `entry` has the data of another copy of the cluster.
-    pub fn is_foreign(&self, entry: &Entry, identity: &Identity) -> bool {
+    pub(crate) fn is_foreign(&self, entry: &Entry, identity: &Identity) -> bool {
         match entry.kinship(identity) {
             None | Some(Kinship::Same) => false,
             Some(Kinship::Other) => true,
@@ -173,7 +173,7 @@ impl Listing {
     }
 
     /// `records` are all of the repository's namespace, and older than the listing.
-    pub fn corrections<'a>(&'a self, repository: &RepositoryId, records: &'a [Record]) -> Vec<Correction<'a>> {
+    pub(crate) fn corrections<'a>(&'a self, repository: &RepositoryId, records: &'a [Record]) -> Vec<Correction<'a>> {
         let mut names: HashSet<&str> = records.iter().map(Record::name).collect();
         let mut adopted: HashSet<&str> = HashSet::new();
         let mut corrections = Vec::new();

@@ -31,7 +31,7 @@ impl Inheritance {
     }
 
     /// Whether the present incarnation has its note. The first incarnation of a cluster inherits nothing.
-    pub fn is_settled(&self, identity: &Identity) -> bool {
+    pub(crate) fn is_settled(&self, identity: &Identity) -> bool {
         identity.restores().last().is_none_or(|own| self.has(own))
     }
 
@@ -52,7 +52,11 @@ impl Inheritance {
     }
 
     /// The incarnations of this cluster that had already begun when their ancestor made `entry`.
-    pub fn begun_before<'a>(&'a self, entry: &'a Entry, identity: &'a Identity) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn begun_before<'a>(
+        &'a self,
+        entry: &'a Entry,
+        identity: &'a Identity,
+    ) -> impl Iterator<Item = &'a str> {
         let generation = |incarnation: &str| identity.restores().iter().position(|restore| restore == incarnation);
         let has_missed = move |(incarnation, sequence): &&(String, i64)| {
             generation(incarnation) > generation(&entry.provenance.incarnation)

@@ -10,7 +10,7 @@ mod generations;
 mod inheritance;
 mod maintenance;
 mod metrics;
-pub mod pump;
+mod pump;
 mod record;
 mod relocation;
 mod repair;

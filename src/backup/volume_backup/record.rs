@@ -44,7 +44,7 @@ impl Record {
         Some(Self { object: object.clone(), spec, status, provenance: Provenance::of(object) })
     }
 
-    pub fn all_in(snap: &Snapshot, namespace: &str) -> Vec<Self> {
+    pub(crate) fn all_in(snap: &Snapshot, namespace: &str) -> Vec<Self> {
         let prefix = VOLUME_BACKUP.resource().namespace_prefix(namespace);
         snap.range(&prefix).filter_map(Self::read).collect()
     }
@@ -57,53 +57,53 @@ impl Record {
         self.object.meta().uid()
     }
 
-    pub fn is_scheduled(&self) -> bool {
+    pub(crate) fn is_scheduled(&self) -> bool {
         self.object.meta().label(SCHEDULED).is_some()
     }
 
-    pub fn is_foreign(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         self.object.meta().label(FOREIGN).is_some()
     }
 
-    pub fn recovered_snapshot(&self) -> Option<&str> {
+    pub(crate) fn recovered_snapshot(&self) -> Option<&str> {
         self.object.meta().annotation(RECOVERED)
     }
 
     /// Whether it has come back from the repository without a word on who has made it.
-    pub fn lacks_provenance(&self) -> bool {
+    pub(crate) fn lacks_provenance(&self) -> bool {
         self.is_completed() && self.recovered_snapshot().is_some() && self.provenance.is_none()
     }
 
-    pub fn is_completed(&self) -> bool {
+    pub(crate) fn is_completed(&self) -> bool {
         self.status.phase == BackupPhase::Completed
     }
 
     /// Whether its job has failed, as opposed to its snapshot being gone.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.status.phase == BackupPhase::Failed && self.status.snapshot_id.is_empty()
     }
 
-    pub fn needs_job(&self) -> bool {
+    pub(crate) fn needs_job(&self) -> bool {
         matches!(self.status.phase, BackupPhase::Pending | BackupPhase::Running)
             && self.recovered_snapshot().is_none()
             && !self.object.meta().is_deleting()
     }
 
     /// The repository in its status, unless that is one of another namespace or cluster.
-    pub fn repository(&self, snap: &Snapshot) -> Option<&RepositoryId> {
+    pub(crate) fn repository(&self, snap: &Snapshot) -> Option<&RepositoryId> {
         let repository = self.status.repository.as_ref()?;
         let is_own =
             repository.namespace() == self.object.key().namespace() && Some(repository.cluster()) == cluster_id(snap);
         is_own.then_some(repository)
     }
 
-    pub fn rank(&self, now: Timestamp) -> Rank {
+    pub(crate) fn rank(&self, now: Timestamp) -> Rank {
         let start_time = self.status.start_time.unwrap_or_else(|| self.end_time());
         self.provenance.clone().unwrap_or_default().rank(start_time, now)
     }
 
     /// By the leader's clock, unless the object was recovered.
-    pub fn end_time(&self) -> Timestamp {
+    pub(crate) fn end_time(&self) -> Timestamp {
         self.status.completion_time.or(self.object.meta().creation_timestamp).unwrap_or(Timestamp::UNIX_EPOCH)
     }
 }

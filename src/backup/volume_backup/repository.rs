@@ -39,7 +39,7 @@ pub enum RepositoryError {
 }
 
 impl RepositoryError {
-    pub fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Restic(skiff_restic::Error::Damaged(_)))
     }
 }

@@ -25,7 +25,7 @@ use skiff_volume_api::relocation::Backup;
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FindError {
+pub(crate) enum FindError {
     #[error("backups of volumes have no destination: start the servers with --volume-backups")]
     NotConfigured,
     #[error("VolumeBackup {0:?} does not exist")]
@@ -67,7 +67,7 @@ impl FindError {
 }
 
 /// The VolumeBackup `name` in the claim's namespace. For an empty name, the default source in the claim's repository.
-pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Backup, FindError> {
+pub(crate) async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Backup, FindError> {
     find_backup_for(ctx, claim, name, Chooser::Person).await
 }
 
@@ -163,7 +163,7 @@ pub(crate) async fn listing_of(backups: &Backups, repository: &RepositoryId) -> 
 }
 
 /// One round of a restore job. `path` has its base marked. Until the job ends, nothing is erased from the repository.
-pub async fn advance_restore(
+pub(crate) async fn advance_restore(
     ctx: &Context,
     node: &str,
     id: &str,
@@ -194,7 +194,7 @@ pub async fn advance_restore(
 }
 
 /// The job has stopped when the answer is neither `Waiting` nor `Running`.
-pub async fn cancel_job(ctx: &Context, node: &str, id: &str) -> Result<JobState, Status> {
+pub(crate) async fn cancel_job(ctx: &Context, node: &str, id: &str) -> Result<JobState, Status> {
     send(ctx, node, id, &JobRequest::Cancel { id: id.into() }).await
 }
 

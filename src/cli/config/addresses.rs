@@ -48,7 +48,7 @@ impl Hints {
         }
     }
 
-    /// Does what [`detect`] does, for a node that may have run before.
+    /// Detects one address of each family, IPv4 first: of the given interface, that of the default route, or the first one.
     pub(crate) fn detect(&self, iface: Option<&str>) -> Option<Vec<IpAddr>> {
         // The node then follows its addresses, and that task reports the error.
         let survey = Survey::take_blocking().ok()?;
@@ -85,14 +85,9 @@ impl Hints {
     }
 }
 
-/// Detects one address of each family, IPv4 first: of the given interface, that of the default route, or the first one.
-pub fn detect(iface: Option<&str>) -> Option<Vec<IpAddr>> {
-    Hints::default().detect(iface)
-}
-
 /// The node's addresses of the families that the cluster uses, in the same order. Returns configured addresses, and those
 /// of a node without a matching one, unchanged.
-pub fn for_cluster(node: &NodeConfig, cluster_cidrs: &[IpNet]) -> Vec<IpAddr> {
+pub(crate) fn for_cluster(node: &NodeConfig, cluster_cidrs: &[IpNet]) -> Vec<IpAddr> {
     of_families(&node.ips, node.has_fixed_ips, cluster_cidrs)
 }
 
@@ -124,7 +119,7 @@ pub(crate) fn networks() -> Vec<IpNet> {
 }
 
 /// The address of a machine without a network.
-pub fn fallback() -> Vec<IpAddr> {
+pub(crate) fn fallback() -> Vec<IpAddr> {
     vec![Ipv4Addr::LOCALHOST.into()]
 }
 

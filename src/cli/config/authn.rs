@@ -76,7 +76,7 @@ pub struct AuthenticationFlags {
 
 impl AuthenticationFlags {
     /// Whether any --oidc-* flag is set.
-    pub fn has_oidc(&self) -> bool {
+    pub(crate) fn has_oidc(&self) -> bool {
         self.oidc_issuer_url.is_some()
             || self.oidc_client_id.is_some()
             || self.oidc_ca_file.is_some()

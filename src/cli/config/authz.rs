@@ -59,7 +59,7 @@ pub struct AuthorizationFlags {
 
 impl AuthorizationFlags {
     /// Whether a flag is set that excludes --authorization-config.
-    pub fn has_others(&self) -> bool {
+    pub(crate) fn has_others(&self) -> bool {
         !self.authorization_mode.is_empty() || self.authorization_webhook_config_file.is_some()
     }
 }

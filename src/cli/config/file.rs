@@ -148,7 +148,7 @@ fn drop_ins(file: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-pub fn read_limited(path: &Path) -> io::Result<String> {
+pub(crate) fn read_limited(path: &Path) -> io::Result<String> {
     if fs::metadata(path)?.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("larger than {} MiB", FILE_BYTES_MAX >> 20)));
     }

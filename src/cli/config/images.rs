@@ -42,7 +42,7 @@ impl ImageFlags {
     }
 
     /// Adds --system-default-registry to an image that names no registry.
-    pub fn system_image(&self, image: String) -> String {
+    pub(crate) fn system_image(&self, image: String) -> String {
         in_registry(self.system_default_registry.as_deref(), image)
     }
 

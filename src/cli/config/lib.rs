@@ -41,7 +41,7 @@ pub mod service;
 pub mod site;
 pub mod snapshots;
 pub mod status;
-pub mod user;
+mod user;
 pub mod values;
 pub mod volume;
 mod volume_backups;
@@ -57,7 +57,8 @@ use ipnet::IpNet;
 
 use crate::components::Components;
 pub use audit::{AuditConfig, WebhookConfig};
-pub use authn::{AuthenticationConfig, AuthenticationReader, TokenConfig};
+use authn::TokenConfig;
+pub use authn::{AuthenticationConfig, AuthenticationReader};
 pub use authz::{AuthorizationConfig, TokenWebhookConfig, check_file};
 use commands::{Cli, Command};
 use flags::{AgentFlags, CommonFlags, DatastoreFlags, ListenerFlags, NodeFlags, RequestFlags, ServerFlags};

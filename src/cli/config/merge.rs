@@ -47,11 +47,11 @@ pub(crate) fn translate_command_line(command: &Command, args: Vec<OsString>) -> 
     Ok(merged.args)
 }
 
-pub fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+pub(crate) fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command.get_arguments().find(|arg| arg.get_long() == Some(name))
 }
 
-pub fn boolean(flag: &str, value: &str) -> Result<bool> {
+pub(crate) fn boolean(flag: &str, value: &str) -> Result<bool> {
     match value.to_ascii_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
         "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),

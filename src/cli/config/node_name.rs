@@ -33,7 +33,7 @@ pub fn remember_for_server(own_dir: &Path, name: &str) {
 }
 
 /// Call it once the cluster has granted the name. `own_dir` is `agent` in the data directory.
-pub fn remember_for_agent(own_dir: &Path, name: &str) {
+pub(crate) fn remember_for_agent(own_dir: &Path, name: &str) {
     remember(own_dir, &Record { name: name.to_owned(), machine: Machine::this().ok() });
 }
 

@@ -45,7 +45,7 @@ pub fn fit_new_cluster(config: &ServerConfig) -> Result<bool> {
 }
 
 /// Fails if the cluster's pods or Services would take the addresses of this machine's neighbours.
-pub fn refuse_to_join(network: &NetworkConfig) -> Result<()> {
+pub(crate) fn refuse_to_join(network: &NetworkConfig) -> Result<()> {
     conflict(network).map_or(Ok(()), |message| bail!(message))
 }
 

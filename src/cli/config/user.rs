@@ -22,7 +22,7 @@ impl Defaults {
     }
 
     /// For commands that work with a server. The user's own comes first, once it has been started.
-    pub fn of_client() -> Self {
+    pub(crate) fn of_client() -> Self {
         Self::of_user().filter(|own| own.data_dir.join("server").exists()).unwrap_or_else(Self::of_machine)
     }
 

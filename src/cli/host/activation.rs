@@ -118,7 +118,7 @@ impl Installation {
     }
 
     /// With drop-ins and the edits of scripts. Fails if those are not understood.
-    pub fn effective_locations(&self) -> Result<Locations> {
+    pub(crate) fn effective_locations(&self) -> Result<Locations> {
         overrides::apply(self.init, Service::read(self.init, &self.layout, &self.name)?)?.locations()
     }
 

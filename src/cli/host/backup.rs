@@ -76,7 +76,12 @@ impl Installation {
     }
 
     /// After the failure of a change: restores `backup`, calls `then`, and adds the outcome to `error`.
-    pub fn undo(&self, backup: &Path, error: anyhow::Error, then: impl FnOnce(()) -> Result<()>) -> anyhow::Error {
+    pub(crate) fn undo(
+        &self,
+        backup: &Path,
+        error: anyhow::Error,
+        then: impl FnOnce(()) -> Result<()>,
+    ) -> anyhow::Error {
         match self.restore(backup).and_then(then) {
             Ok(()) => anyhow!("{error:#}; the installation is as it was"),
             Err(failure) => anyhow!("{error:#}; nor can the previous files be restored: {failure:#}"),
@@ -84,7 +89,7 @@ impl Installation {
     }
 
     /// Whether the installed files are those of `backup`.
-    pub fn is_as_in(&self, backup: &Path) -> bool {
+    pub(crate) fn is_as_in(&self, backup: &Path) -> bool {
         let is_same = |copy: &Path, path: &Path| is_same_file(copy, path) || !(copy.exists() || path.exists());
         self.files().iter().all(|(name, path)| is_same(&backup.join(name), path))
     }
@@ -100,7 +105,7 @@ impl Installation {
     }
 
     /// `former_binary` is the one that the service has run, for a layout that has none yet.
-    pub fn save(&self, backup: &Path, former_binary: Option<&Path>) -> io::Result<()> {
+    pub(crate) fn save(&self, backup: &Path, former_binary: Option<&Path>) -> io::Result<()> {
         fs::create_dir(backup)?;
         if let Some(binary) = former_binary.filter(|_| !self.layout.binary().is_file()) {
             duplicate(binary, &backup.join("skiff"))?;

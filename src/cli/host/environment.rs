@@ -42,7 +42,7 @@ impl EnvironmentFile {
         Self(lines.filter(|line| !line.is_empty()).collect())
     }
 
-    pub fn has_marker(&self, marker: &str) -> bool {
+    pub(crate) fn has_marker(&self, marker: &str) -> bool {
         self.0.iter().any(|line| line == marker.as_bytes())
     }
 
@@ -60,13 +60,13 @@ impl EnvironmentFile {
     }
 
     /// Also those that are not skiff's, which a command may refer to. Without the lines that are no assignment.
-    pub fn all_variables(&self) -> Variables {
+    pub(crate) fn all_variables(&self) -> Variables {
         let assignments = self.0.iter().filter_map(|line| str::from_utf8(line).ok()?.split_once('='));
         assignments.filter_map(|(name, value)| Some((name.trim().to_owned(), unquoted(value.trim()).ok()?))).collect()
     }
 
     /// The variables that were given to an installation, without those that it has added.
-    pub fn given_variables(&self, files: &ServiceFiles) -> Result<Variables> {
+    pub(crate) fn given_variables(&self, files: &ServiceFiles) -> Result<Variables> {
         let mut variables = self.variables().with_context(|| files.environment.display().to_string())?;
         variables
             .retain(|name, value| name != UPGRADE_COMMAND && !(name == READY_FILE && Path::new(value) == files.ready));

@@ -58,12 +58,12 @@ impl Identity {
         }
     }
 
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.state.is_some()
     }
 
     /// Whether `found` has the data that this one has, if this one has any.
-    pub fn is_kept_in(&self, found: &Self) -> bool {
+    pub(crate) fn is_kept_in(&self, found: &Self) -> bool {
         !self.is_known() || self.state == found.state
     }
 

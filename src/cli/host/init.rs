@@ -37,7 +37,7 @@ pub enum InitSystem {
 }
 
 impl InitSystem {
-    pub fn detect() -> Self {
+    pub(crate) fn detect() -> Self {
         if Path::new("/run/systemd/system").is_dir() {
             Self::Systemd
         } else if is_in_path("openrc-run") && is_in_path("rc-service") {
@@ -48,7 +48,7 @@ impl InitSystem {
     }
 
     /// Whether systemd runs, or will when this root is booted, as that of an image is.
-    pub fn has_units(self) -> bool {
+    pub(crate) fn has_units(self) -> bool {
         let is_systemd = |init: PathBuf| init.ends_with("systemd");
         let has_systemd =
             || ["/usr/lib/systemd/systemd", "/lib/systemd/systemd"].iter().any(|it| Path::new(it).exists());
@@ -56,7 +56,7 @@ impl InitSystem {
     }
 
     /// The unit file of a service: in the layout's directory, or wherever systemd has found one.
-    pub fn find_unit(self, layout: &Layout, name: &str) -> Option<PathBuf> {
+    pub(crate) fn find_unit(self, layout: &Layout, name: &str) -> Option<PathBuf> {
         let of_systemd = || (self == Self::Systemd).then(|| property(name, "FragmentPath").into());
         Some(layout.unit(name)).filter(|unit| unit.is_file()).or_else(of_systemd).filter(|unit| unit.is_file())
     }
@@ -67,7 +67,7 @@ impl InitSystem {
     }
 
     /// Starts the service at each boot.
-    pub fn enable(self, layout: &Layout, name: &str) -> Result<()> {
+    pub(crate) fn enable(self, layout: &Layout, name: &str) -> Result<()> {
         let link = layout.unit_link(name);
         if self != Self::Systemd && self.has_units() && !link.is_symlink() {
             let made = fs::create_dir_all(link.with_file_name("")).and_then(|()| symlink(layout.unit(name), &link));
@@ -141,17 +141,17 @@ impl InitSystem {
         self.reload()
     }
 
-    pub fn is_active(self, name: &str) -> bool {
+    pub(crate) fn is_active(self, name: &str) -> bool {
         self != Self::Systemd || run("systemctl", &["is-active", "--quiet", &unit(name)]).is_ok()
     }
 
     /// Whether the service has had to be started again. Only systemd tells.
-    pub fn has_crashed(self, name: &str) -> bool {
+    pub(crate) fn has_crashed(self, name: &str) -> bool {
         self == Self::Systemd && property(name, "NRestarts") != "0"
     }
 
     /// Stops the slice of a node's pods, which systemd would otherwise keep.
-    pub fn stop_slice(self, cgroup: &str) {
+    pub(crate) fn stop_slice(self, cgroup: &str) {
         if self == Self::Systemd {
             // With the driver cgroupfs there is none.
             let _ = run("systemctl", &["stop", &format!("{}.slice", cgroup.replace('-', "_"))]);
@@ -159,7 +159,7 @@ impl InitSystem {
     }
 
     /// Removes the kubelet's setting for the delay of shutdowns.
-    pub fn release_logind(self) {
+    pub(crate) fn release_logind(self) {
         if self == Self::Systemd && fs::remove_file("/run/systemd/logind.conf.d/zz-skiff.conf").is_ok() {
             // Without logind, nothing has read it.
             let _ = run("systemctl", &["kill", "--kill-who=main", "--signal=HUP", "systemd-logind.service"]);

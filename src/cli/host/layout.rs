@@ -38,7 +38,7 @@ pub struct ServiceFiles {
 
 impl Layout {
     /// The directories that this run names, else those of `fallback`.
-    pub fn chosen(options: &Options, fallback: &Self) -> Self {
+    pub(crate) fn chosen(options: &Options, fallback: &Self) -> Self {
         Self {
             bin_dir: options.path("BIN_DIR").unwrap_or_else(|| fallback.bin_dir.clone()),
             systemd_dir: options.path("SYSTEMD_DIR").unwrap_or_else(|| fallback.systemd_dir.clone()),
@@ -55,7 +55,7 @@ impl Layout {
     }
 
     /// Beside the binary, where programs may run and renames are atomic.
-    pub fn lib_dir(&self) -> PathBuf {
+    pub(crate) fn lib_dir(&self) -> PathBuf {
         self.bin_dir.join(".skiff")
     }
 
@@ -64,12 +64,12 @@ impl Layout {
         self.lib_dir().join("install.sh")
     }
 
-    pub fn release_key(&self) -> PathBuf {
+    pub(crate) fn release_key(&self) -> PathBuf {
         self.lib_dir().join("release.pem")
     }
 
     /// containerd, runc and nft from the bundle of an older release. The nodes that have them go on using them.
-    pub fn bundled_runtime(&self) -> PathBuf {
+    pub(crate) fn bundled_runtime(&self) -> PathBuf {
         self.lib_dir().join("runtime")
     }
 
@@ -83,15 +83,15 @@ impl Layout {
     }
 
     /// What `systemctl enable` makes.
-    pub fn unit_link(&self, name: &str) -> PathBuf {
+    pub(crate) fn unit_link(&self, name: &str) -> PathBuf {
         self.systemd_dir.join(format!("multi-user.target.wants/{name}.service"))
     }
 
-    pub fn is_of_package(&self) -> bool {
+    pub(crate) fn is_of_package(&self) -> bool {
         self.bin_dir == Path::new(PACKAGE_BIN_DIR) && Path::new(PACKAGE_MARKER).exists()
     }
 
-    pub fn refuse_package(&self) -> Result<()> {
+    pub(crate) fn refuse_package(&self) -> Result<()> {
         let runs_from_package =
             std::env::current_exe().is_ok_and(|own| own.parent() == Some(Path::new(PACKAGE_BIN_DIR)));
         ensure!(
@@ -112,7 +112,7 @@ impl Layout {
         Ok(dir)
     }
 
-    pub fn cannot_write(&self, error: &std::io::Error) -> anyhow::Error {
+    pub(crate) fn cannot_write(&self, error: &std::io::Error) -> anyhow::Error {
         anyhow::anyhow!(
             "cannot write to {}: {error}; free some space, or set SKIFF_INSTALL_BIN_DIR to a writable directory such as /opt/bin",
             self.bin_dir.display()

@@ -49,7 +49,7 @@ pub enum PlanStep {
 }
 
 impl Options {
-    pub fn of_process() -> Result<Self> {
+    pub(crate) fn of_process() -> Result<Self> {
         let mut variables = Variables::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
@@ -71,18 +71,18 @@ impl Options {
         self.text(key).map(|path| std::path::absolute(path).unwrap_or_else(|_| path.into()))
     }
 
-    pub fn is_on(&self, switch: Switch) -> bool {
+    pub(crate) fn is_on(&self, switch: Switch) -> bool {
         self.text(switch.key()).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     }
 
     /// Turns the switch on unless this run sets it.
-    pub fn default_to_on(&mut self, switch: Switch) {
+    pub(crate) fn default_to_on(&mut self, switch: Switch) {
         if self.text(switch.key()).is_none() {
             self.variables.insert(switch.variable(), "true".into());
         }
     }
 
-    pub fn skips_start(&self) -> bool {
+    pub(crate) fn skips_start(&self) -> bool {
         self.is_on(Switch::SkipStart) || self.is_on(Switch::SkipEnable)
     }
 
@@ -105,7 +105,7 @@ impl Options {
         Ok(Duration::from_secs(secs.into()))
     }
 
-    pub fn linking(&self) -> Linking {
+    pub(crate) fn linking(&self) -> Linking {
         match self.text("SYMLINK") {
             Some("skip") => Linking::Skip,
             Some("force") => Linking::Force,
@@ -113,7 +113,7 @@ impl Options {
         }
     }
 
-    pub fn plan_step(&self) -> Result<Option<PlanStep>> {
+    pub(crate) fn plan_step(&self) -> Result<Option<PlanStep>> {
         match self.text("PLAN_STEP") {
             None => Ok(None),
             Some("download") => Ok(Some(PlanStep::Download)),
@@ -123,17 +123,17 @@ impl Options {
     }
 
     /// The address of the releases: that of this run, or the one that `install.sh` was released with.
-    pub fn releases_url(&self) -> Option<&str> {
+    pub(crate) fn releases_url(&self) -> Option<&str> {
         self.text("URL").or(self.text("RELEASE_URL"))
     }
 
     /// The file with the key that verifies releases.
-    pub fn releases_key(&self) -> Option<PathBuf> {
+    pub(crate) fn releases_key(&self) -> Option<PathBuf> {
         self.path("PUBLIC_KEY").or(self.path("RELEASE_KEY"))
     }
 
     /// Those of this run that go into the service's environment file.
-    pub fn service_variables(&self) -> Variables {
+    pub(crate) fn service_variables(&self) -> Variables {
         self.variables.clone().into_iter().filter(|(name, _)| is_for_service(name)).collect()
     }
 }

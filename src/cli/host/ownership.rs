@@ -134,7 +134,8 @@ pub enum Folder {
 
 impl Folder {
     /// Each comes before the one that contains it.
-    pub const ALL: [Self; 6] = [Self::Server, Self::Agent, Self::Crashes, Self::Snapshots, Self::Storage, Self::Top];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Server, Self::Agent, Self::Crashes, Self::Snapshots, Self::Storage, Self::Top];
 
     const PARTS: [Self; 2] = [Self::Server, Self::Agent];
 
@@ -151,7 +152,7 @@ impl Folder {
     }
 
     /// Whether `path`, an entry of this folder, is of a kind that skiff creates there.
-    pub fn has_entry(self, path: &Path) -> bool {
+    pub(crate) fn has_entry(self, path: &Path) -> bool {
         let name = file_name(path);
         match (self, &*name) {
             (Self::Top, "restic-cache") => path.join("repositories").is_dir(),

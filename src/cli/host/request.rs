@@ -66,7 +66,13 @@ impl Request {
 
     /// What of `running` has to run afterwards. Another version changes none of it. A run that only changes settings
     /// may change what it names: the data directory, the node's name, or the cluster of an agent.
-    pub fn expected(&self, options: &Options, mut running: Identity, change: Change, data_dir: &Path) -> Identity {
+    pub(crate) fn expected(
+        &self,
+        options: &Options,
+        mut running: Identity,
+        change: Change,
+        data_dir: &Path,
+    ) -> Identity {
         if options.is_on(Switch::ChangeCluster) || options.is_on(Switch::ChangeRole) {
             return Identity::default();
         }

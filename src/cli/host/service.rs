@@ -36,7 +36,7 @@ pub struct Service {
 }
 
 impl Role {
-    pub const ALL: [Self; 2] = [Self::Server, Self::Agent];
+    pub(crate) const ALL: [Self; 2] = [Self::Server, Self::Agent];
 
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.as_str() == word)
@@ -49,7 +49,7 @@ impl Role {
         }
     }
 
-    pub fn default_name(self) -> &'static str {
+    pub(crate) fn default_name(self) -> &'static str {
         match self {
             Self::Server => "skiff",
             Self::Agent => "skiff-agent",
@@ -65,7 +65,7 @@ impl fmt::Display for Role {
 
 impl Service {
     /// The names of the installed services, also of one that was set up by hand from the units in `systemd/`.
-    pub fn installed_names(init: InitSystem, layout: &Layout) -> Vec<String> {
+    pub(crate) fn installed_names(init: InitSystem, layout: &Layout) -> Vec<String> {
         let files = entries(Path::new(ETC_DIR));
         let with_file = files.iter().filter_map(|file| Some(file_name(file).strip_suffix(".env")?.to_owned()));
         let mut names: Vec<String> = with_file.chain(Role::ALL.map(|role| role.default_name().to_owned())).collect();
@@ -119,7 +119,7 @@ impl Service {
     }
 
     /// Whether these are the arguments of its process, with the program first.
-    pub fn is_started_by(&self, arguments: &[String]) -> bool {
+    pub(crate) fn is_started_by(&self, arguments: &[String]) -> bool {
         let [program, role, flags @ ..] = arguments else { return false };
         self.program.as_deref() == Some(Path::new(program)) && role == self.role.as_str() && flags == self.flags
     }
@@ -132,11 +132,11 @@ impl Service {
         Locations::of(&self.flags, &self.variables)
     }
 
-    pub fn shell_arguments(&self) -> String {
+    pub(crate) fn shell_arguments(&self) -> String {
         self.arguments(|flag| quote(flag))
     }
 
-    pub fn unit_arguments(&self) -> String {
+    pub(crate) fn unit_arguments(&self) -> String {
         self.unit_arguments.clone().unwrap_or_else(|| self.arguments(quote_for_unit))
     }
 

@@ -77,12 +77,12 @@ impl Request {
     }
 
     /// Adds a query parameter, unless the value is empty.
-    pub fn query(self, name: &str, value: &str) -> Self {
+    pub(crate) fn query(self, name: &str, value: &str) -> Self {
         if value.is_empty() { self } else { self.parameter(name, value) }
     }
 
     /// Parameters are sorted by name, as Go sends them.
-    pub fn parameter(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn parameter(mut self, name: &str, value: &str) -> Self {
         let at = self.query.partition_point(|(other, _)| other.as_str() <= name);
         self.query.insert(at, (name.into(), escape(value)));
         self
@@ -217,7 +217,11 @@ impl Api {
     }
 
     /// Sends any HTTP request to `path`. Credentials are added unless it has its own.
-    pub async fn forward(&self, path: &str, mut request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>> {
+    pub(crate) async fn forward(
+        &self,
+        path: &str,
+        mut request: http::Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>> {
         let path = format!("{}{path}", self.server.path().trim_end_matches('/'));
         let url = format!("{}://{}{path}", self.server.scheme_str().unwrap_or_default(), self.authority());
         let mut subject = format!(" verb=\"{}\" url={url:?}", request.method());
@@ -243,7 +247,7 @@ impl Api {
         response
     }
 
-    pub fn warning_count(&self) -> usize {
+    pub(crate) fn warning_count(&self) -> usize {
         self.warnings.borrow().len()
     }
 

@@ -42,7 +42,7 @@ pub fn flags(tables: &[&'static str]) -> Vec<Flag> {
 
 impl Flag {
     /// Whether `word` is this flag, and the next word its value.
-    pub fn consumes_next(&self, word: &str) -> bool {
+    pub(crate) fn consumes_next(&self, word: &str) -> bool {
         let is_short = self.short.is_some_and(|short| word == format!("-{short}"));
         self.implied.is_none() && (is_short || word.strip_prefix("--") == Some(self.name))
     }
@@ -108,13 +108,13 @@ impl Args {
     }
 
     /// Sets a flag that the command line does not have.
-    pub fn set_default(&mut self, known: &[Flag], name: &str, value: &str) -> Result<()> {
+    pub(crate) fn set_default(&mut self, known: &[Flag], name: &str, value: &str) -> Result<()> {
         let flag = known.iter().find(|flag| flag.name == name).ok_or_else(|| anyhow!("unknown flag: --{name}"))?;
         if self.value(name).is_some() { Ok(()) } else { self.add(flag, Some(value)) }
     }
 
     /// The arguments with flags in their long form, and without credentials.
-    pub fn to_words(&self) -> Vec<String> {
+    pub(crate) fn to_words(&self) -> Vec<String> {
         let flags = self.flags.iter().filter(|(name, _)| !matches!(*name, "token" | "username" | "password"));
         self.words.iter().cloned().chain(flags.map(|(name, value)| format!("--{name}={value}"))).collect()
     }
@@ -156,7 +156,7 @@ impl Args {
         !self.text(name).is_empty()
     }
 
-    pub fn required(&self, name: &str) -> Result<&str> {
+    pub(crate) fn required(&self, name: &str) -> Result<&str> {
         ensure!(self.has(name), "required flag(s) {name:?} not set");
         Ok(self.text(name))
     }
@@ -166,22 +166,22 @@ impl Args {
     }
 
     /// Whether a boolean was set to false explicitly.
-    pub fn off(&self, name: &str) -> bool {
+    pub(crate) fn off(&self, name: &str) -> bool {
         self.text(name) == "false"
     }
 
-    pub fn int(&self, name: &str) -> Option<i64> {
+    pub(crate) fn int(&self, name: &str) -> Option<i64> {
         self.text(name).parse().ok()
     }
 
     /// A negative duration is a week.
-    pub fn duration(&self, name: &str) -> Option<Duration> {
+    pub(crate) fn duration(&self, name: &str) -> Option<Duration> {
         let nanos = go_duration(self.value(name)?).ok()?;
         Some(u64::try_from(nanos).map_or(Duration::from_secs(7 * 24 * 3600), Duration::from_nanos))
     }
 
     /// Fails if more than one of the flags is set.
-    pub fn exclusive(&self, names: &[&str]) -> Result<()> {
+    pub(crate) fn exclusive(&self, names: &[&str]) -> Result<()> {
         let given: Vec<_> = names.iter().filter(|name| self.has(name) && !self.off(name)).collect();
         ensure!(given.len() < 2, "cannot set --{} and --{} at the same time", given[0], given[1]);
         Ok(())

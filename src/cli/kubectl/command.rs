@@ -32,7 +32,7 @@ impl Command {
     }
 
     /// How many of the leading `words` match the name.
-    pub fn matching(&self, words: &[&str]) -> usize {
+    pub(crate) fn matching(&self, words: &[&str]) -> usize {
         self.name.split(' ').zip(words).take_while(|(names, word)| names.split('|').any(|name| name == **word)).count()
     }
 }

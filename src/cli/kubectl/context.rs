@@ -54,7 +54,7 @@ impl Context {
     }
 
     /// The same command as a server-side dry run.
-    pub fn as_dry_run(&self) -> Result<Self> {
+    pub(crate) fn as_dry_run(&self) -> Result<Self> {
         Ok(Self { dry_run: DryRun::Server, ..Self::new(self.command, self.args.clone())? })
     }
 
@@ -91,7 +91,7 @@ impl Context {
     }
 
     /// The namespace to list in; empty with `--all-namespaces`.
-    pub fn list_namespace(&self) -> Result<&str> {
+    pub(crate) fn list_namespace(&self) -> Result<&str> {
         if self.on("all-namespaces") { Ok("") } else { self.namespace() }
     }
 
@@ -100,11 +100,11 @@ impl Context {
     }
 
     /// Whether changes are only computed, and not sent.
-    pub fn is_client_only(&self) -> bool {
+    pub(crate) fn is_client_only(&self) -> bool {
         self.dry_run == DryRun::Client || self.on("local")
     }
 
-    pub fn dry_run_suffix(&self) -> &'static str {
+    pub(crate) fn dry_run_suffix(&self) -> &'static str {
         match self.dry_run {
             DryRun::None => "",
             DryRun::Client => " (dry run)",
@@ -117,12 +117,12 @@ impl Context {
         result.map_err(|error| self.fail(&error)).ok()
     }
 
-    pub fn fail(&self, error: &anyhow::Error) {
+    pub(crate) fn fail(&self, error: &anyhow::Error) {
         eprintln!("{}", output::escape(&error::message(error)));
         self.has_failed.set(true);
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.get()
     }
 
@@ -137,7 +137,7 @@ impl Context {
         Ok(())
     }
 
-    pub fn print_nothing_found(&self, is_namespaced: bool) -> Result<()> {
+    pub(crate) fn print_nothing_found(&self, is_namespaced: bool) -> Result<()> {
         match self.list_namespace()? {
             _ if self.has_failed() || self.on("ignore-not-found") => (),
             namespace if is_namespaced && !namespace.is_empty() => {

@@ -81,12 +81,12 @@ impl Discovery {
     }
 
     /// Like [`Self::named`], but also resolves categories such as `all`.
-    pub fn expand(&self, name: &str) -> Result<Vec<Resource>> {
+    pub(crate) fn expand(&self, name: &str) -> Result<Vec<Resource>> {
         let members: Vec<_> = self.preferred().into_iter().filter(|it| it.lists("categories", name)).collect();
         if members.is_empty() { Ok(vec![self.named(name)?]) } else { Ok(members) }
     }
 
-    pub fn of_kind(&self, api_version: &str, kind: &str) -> Result<Resource> {
+    pub(crate) fn of_kind(&self, api_version: &str, kind: &str) -> Result<Resource> {
         let found = self.resources.iter().find(|it| it.kind == kind && it.api_version() == api_version);
         let advice = skiff_object::gvk::advice_for_unknown(api_version);
         found.cloned().ok_or_else(|| anyhow!("no matches for kind {kind:?} in version {api_version:?}{advice}"))
@@ -105,12 +105,12 @@ impl ResourceInfo {
     }
 
     /// Such as `deployments.apps`.
-    pub fn qualified(&self) -> String {
+    pub(crate) fn qualified(&self) -> String {
         qualify(&self.plural, &self.group)
     }
 
     /// Whether `verbs`, `shortNames` or `categories` contains `value`.
-    pub fn lists(&self, field: &str, value: &str) -> bool {
+    pub(crate) fn lists(&self, field: &str, value: &str) -> bool {
         self.details.items(field).iter().any(|item| item == value)
     }
 

@@ -21,7 +21,7 @@ pub struct Sources<'a> {
 
 impl Sources<'_> {
     /// `locate` turns a path into the name of the file to read.
-    pub fn add_to(&self, object: &mut Tree, locate: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    pub(crate) fn add_to(&self, object: &mut Tree, locate: &dyn Fn(&str) -> Result<String>) -> Result<()> {
         for literal in &self.literals {
             let (key, value) = literal
                 .split_once('=')

@@ -37,7 +37,7 @@ impl Kubeconfig {
     }
 
     /// All files as one. The first entry with a name wins.
-    pub fn merged(&self, resolve_paths: bool) -> Tree {
+    pub(crate) fn merged(&self, resolve_paths: bool) -> Tree {
         let mut merged =
             merge(self.files.iter().map(|file| if resolve_paths { file.resolved() } else { file.content.clone() }));
         sort(&mut merged);
@@ -126,7 +126,7 @@ impl Kubeconfig {
     }
 
     /// The file that defines an entry, or else the one that gets new entries.
-    pub fn file_for(&mut self, section: &str, name: &str) -> &mut File {
+    pub(crate) fn file_for(&mut self, section: &str, name: &str) -> &mut File {
         let defining = self.files.iter().position(|file| !file.content.find(section, "name", name).is_null());
         let at = defining.or_else(|| self.files.iter().position(|file| file.path.exists()));
         &mut self.files[at.unwrap_or(0)]

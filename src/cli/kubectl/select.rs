@@ -74,17 +74,17 @@ impl Item {
         format!("{}/{subresource}", self.resource.path(self.namespace(), self.name())).trim_end_matches('/').into()
     }
 
-    pub fn collection(&self) -> String {
+    pub(crate) fn collection(&self) -> String {
         self.resource.path(self.namespace(), "")
     }
 
     /// The object on the server.
-    pub fn fetch(&self, cx: &Context) -> Result<Self> {
+    pub(crate) fn fetch(&self, cx: &Context) -> Result<Self> {
         check_name(self.name())?;
         Ok(self.with(cx.send(Request::get(&self.path(cx.text("subresource"))))?))
     }
 
-    pub fn fetch_if_exists(&self, cx: &Context) -> Result<Option<Self>> {
+    pub(crate) fn fetch_if_exists(&self, cx: &Context) -> Result<Option<Self>> {
         match self.fetch(cx) {
             Err(error) if status_code(&error) == 404 => Ok(None),
             other => other.map(Some),
@@ -92,7 +92,7 @@ impl Item {
     }
 
     /// A request for the collection, with the command's selectors.
-    pub fn list_request(&self, cx: &Context) -> Request {
+    pub(crate) fn list_request(&self, cx: &Context) -> Request {
         Request::get(&self.collection())
             .query("labelSelector", cx.text("selector"))
             .query("fieldSelector", cx.text("field-selector"))

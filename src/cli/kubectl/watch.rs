@@ -35,7 +35,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Whether `--request-timeout` has passed.
-    pub fn has_timed_out(&self) -> bool {
+    pub(crate) fn has_timed_out(&self) -> bool {
         remaining(self.request_deadline).is_zero()
     }
 

@@ -43,7 +43,7 @@ impl PatchType {
         Request::new("PATCH", path).json(patch).header("content-type", media_type)
     }
 
-    pub fn apply_locally(self, object: &Tree, patch: &Tree) -> Result<Tree> {
+    pub(crate) fn apply_locally(self, object: &Tree, patch: &Tree) -> Result<Tree> {
         let patch = patch.json().into_bytes();
         let patched = match (self, object.schema()) {
             (Self::Json, _) => json_patch::apply(object.clone(), &patch),

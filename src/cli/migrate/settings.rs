@@ -101,7 +101,7 @@ impl Flags {
         }
     }
 
-    pub fn set_default(&mut self, name: &str, value: &str) {
+    pub(crate) fn set_default(&mut self, name: &str, value: &str) {
         if self.all(name).is_empty() {
             self.add(name, value);
         }
@@ -128,7 +128,7 @@ pub fn of_k3s(mut flags: Flags) -> Flags {
 }
 
 /// The command line that a k3s server recorded in its Node, without the secrets, which k3s masks.
-pub fn of_k3s_node(node: &Tree) -> Option<Flags> {
+pub(crate) fn of_k3s_node(node: &Tree) -> Option<Flags> {
     let args: Vec<String> =
         serde_json::from_str(node.at("metadata.annotations")?.get("k3s.io/node-args")?.as_str()?).ok()?;
     let mut flags = Flags::parse(args.iter().map(String::as_str));
@@ -146,7 +146,7 @@ pub(super) fn check_k3s_variables(node: &Tree) -> Vec<String> {
 }
 
 /// The flags in kubeadm's static pods.
-pub fn of_kubeadm(api_server: &Tree, controller_manager: &Tree) -> Flags {
+pub(crate) fn of_kubeadm(api_server: &Tree, controller_manager: &Tree) -> Flags {
     let command = |pod: &Tree| {
         let container = pod.items("spec.containers").iter().take(1);
         Flags::parse(

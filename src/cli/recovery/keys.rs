@@ -60,7 +60,7 @@ pub struct SealedKeys {
 
 impl ClusterKeys {
     /// Adds the records of the tokens to a restored state, except those among `kept` that the present state has.
-    pub fn restore_token_records(&self, pending: &mut PendingReset, kept: &[Key]) -> Result<()> {
+    pub(crate) fn restore_token_records(&self, pending: &mut PendingReset, kept: &[Key]) -> Result<()> {
         for key in token_record::keys() {
             let is_kept = kept.contains(&key) && pending.existing().is_some_and(|state| state.get(&key).is_some());
             if let Some(text) = self.token_records.get(key.name()).filter(|_| !is_kept) {

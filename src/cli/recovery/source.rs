@@ -119,7 +119,7 @@ impl Source {
         })
     }
 
-    pub fn server_dir(&self) -> PathBuf {
+    pub(crate) fn server_dir(&self) -> PathBuf {
         self.data_dir.join("server")
     }
 
@@ -128,14 +128,14 @@ impl Source {
         self.read_at(&self.locate(file)).await
     }
 
-    pub async fn read_at(&self, location: &Location) -> Result<Snapshot> {
+    pub(crate) async fn read_at(&self, location: &Location) -> Result<Snapshot> {
         let local = self.fetch(location, None).await?;
         let snapshot = self.decrypt(&local.path).await;
         snapshot.with_context(|| format!("cannot read the snapshot {}", location.path().display()))
     }
 
     /// The first block of a snapshot, without downloading the rest. `None` for the snapshots of early versions.
-    pub async fn read_header(&self, location: &Location) -> Result<Option<(SealedKeys, Option<Stamp>)>> {
+    pub(crate) async fn read_header(&self, location: &Location) -> Result<Option<(SealedKeys, Option<Stamp>)>> {
         let start = self.fetch(location, Some(START_BYTES)).await?;
         let mut header = store::read_snapshot_keys(&start.path);
         if header.is_err() && start.is_download {
@@ -149,7 +149,7 @@ impl Source {
     }
 
     /// What a user means by `file`.
-    pub fn locate(&self, file: &Path) -> Location {
+    pub(crate) fn locate(&self, file: &Path) -> Location {
         let found = [file.to_owned(), self.folder.join(file)].into_iter().find(|path| path.exists());
         match (&self.bucket, found) {
             (Bucket::Requested(_), _) => Location::Bucket(file.to_owned()),

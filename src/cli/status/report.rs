@@ -232,7 +232,7 @@ impl Problem {
         Self { message: format!("on {kind} {name}, {}", self.message), ..self }.about(kind, name)
     }
 
-    pub fn about(self, kind: &str, name: &str) -> Self {
+    pub(crate) fn about(self, kind: &str, name: &str) -> Self {
         Self { subject: format!("{kind}/{name}"), ..self }
     }
 }

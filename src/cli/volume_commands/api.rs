@@ -59,7 +59,7 @@ impl Api {
         self.client.find(&NODE, "", name).await
     }
 
-    pub async fn pods_on(&self, node: &str) -> Result<Vec<ObjectRef>, Status> {
+    pub(crate) async fn pods_on(&self, node: &str) -> Result<Vec<ObjectRef>, Status> {
         let options = Options { field_selector: format!("spec.nodeName={node}"), ..Options::default() };
         Ok(self.client.list(&POD, "", options).await?.items)
     }
@@ -75,13 +75,13 @@ impl Api {
         }
     }
 
-    pub async fn claim(&self, named: &Named) -> Result<Claim> {
+    pub(crate) async fn claim(&self, named: &Named) -> Result<Claim> {
         let object = self.client.get(&PERSISTENT_VOLUME_CLAIM, &named.namespace, &named.name).await?;
         Claim::new(&object).with_context(|| format!("cannot read the claim {named}"))
     }
 
     /// One state for each path. The node is asked even without paths.
-    pub async fn inspect(&self, node: &str, paths: &[String], detail: Detail) -> Result<Vec<DirectoryState>> {
+    pub(crate) async fn inspect(&self, node: &str, paths: &[String], detail: Detail) -> Result<Vec<DirectoryState>> {
         let mut states = Vec::new();
         for paths in paths.chunks(INSPECTED_MAX).chain(paths.is_empty().then_some(paths)) {
             let request = Inspect { paths: paths.to_vec(), measure: detail == Detail::Usage };
@@ -93,7 +93,7 @@ impl Api {
     }
 
     /// The directories in `dirs`.
-    pub async fn list_directories(&self, node: &str, dirs: &[String]) -> Result<Vec<String>> {
+    pub(crate) async fn list_directories(&self, node: &str, dirs: &[String]) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for dirs in dirs.chunks(LISTED_DIRS_MAX) {
             let answer: Vec<String> = self.ask(node, LIST_PATH, &dirs).await?;

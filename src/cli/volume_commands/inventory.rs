@@ -96,11 +96,11 @@ impl Inventory {
     }
 
     /// `None` if backups cover the claim.
-    pub fn exclusion(&self, claim: &Named) -> Option<Exclusion> {
+    pub(crate) fn exclusion(&self, claim: &Named) -> Option<Exclusion> {
         self.excluded.iter().find(|excluded| excluded.claim == *claim).map(|excluded| excluded.why)
     }
 
-    pub fn require_volumes(&self) -> Result<()> {
+    pub(crate) fn require_volumes(&self) -> Result<()> {
         ensure!(self.objects.is_some(), "this needs the permission to list PersistentVolumes");
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Inventory {
     }
 
     /// Asks the nodes about the directories of their volumes.
-    pub async fn inspect(&mut self, api: &Api, detail: Detail) {
+    pub(crate) async fn inspect(&mut self, api: &Api, detail: Detail) {
         let mut paths = BTreeMap::<String, Vec<String>>::new();
         for volume in self.volumes.iter().filter(|volume| !volume.node.is_empty()) {
             paths.entry(volume.node.clone()).or_default().push(volume.path.clone());
@@ -184,21 +184,21 @@ impl Backup {
         })
     }
 
-    pub fn rank(&self, now: Timestamp) -> Rank {
+    pub(crate) fn rank(&self, now: Timestamp) -> Rank {
         self.provenance.rank(self.status.start_time.unwrap_or(Timestamp::UNIX_EPOCH), now)
     }
 
-    pub fn is_usable_by(&self, claim: &Claim) -> bool {
+    pub(crate) fn is_usable_by(&self, claim: &Claim) -> bool {
         self.is_kept_for(claim) && self.status.phase == BackupPhase::Completed
     }
 
     /// Compares the UID, since an earlier claim of the same name has another repository.
-    pub fn is_kept_for(&self, claim: &Claim) -> bool {
+    pub(crate) fn is_kept_for(&self, claim: &Claim) -> bool {
         self.status.repository.as_ref().is_some_and(|id| id.claim_uid() == claim.uid()) && !self.is_being_forgotten
     }
 
     /// Returns the flaw that its object shows. Only the leader can tell whether restic reads its snapshot.
-    pub fn flaw(&self) -> Option<Flaw> {
+    pub(crate) fn flaw(&self) -> Option<Flaw> {
         match self.status.phase {
             BackupPhase::Completed => self.status.consistency.is_none().then_some(Flaw::Altered),
             _ => (!self.status.snapshot_id.is_empty()).then_some(Flaw::Missing),

@@ -65,21 +65,21 @@ impl Request {
         Self::new(claim, Spec::Restore(RestoreSpec { claim_name: claim.name.clone(), ..spec }))
     }
 
-    pub fn restore_if_missing(claim: &Named) -> Self {
+    pub(crate) fn restore_if_missing(claim: &Named) -> Self {
         Self::restore(claim, RestoreSpec { only_if_missing: true, ..RestoreSpec::default() })
     }
 
-    pub fn moving(claim: &Named, spec: MoveSpec) -> Self {
+    pub(crate) fn moving(claim: &Named, spec: MoveSpec) -> Self {
         Self::new(claim, Spec::Move(MoveSpec { claim_name: claim.name.clone(), ..spec }))
     }
 
     /// Gives the object an annotation with the value `true`.
-    pub fn with_flag(mut self, flag: Option<&'static str>) -> Self {
+    pub(crate) fn with_flag(mut self, flag: Option<&'static str>) -> Self {
         self.annotations.extend(flag.map(|flag| (flag, "true".to_owned())));
         self
     }
 
-    pub fn with_annotation(mut self, name: &'static str, value: String) -> Self {
+    pub(crate) fn with_annotation(mut self, name: &'static str, value: String) -> Self {
         self.annotations.insert(name, value);
         self
     }

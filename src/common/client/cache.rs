@@ -123,7 +123,7 @@ impl Cache {
     }
 
     /// Stops watching a resource and removes its objects.
-    pub fn unfollow(&self, resource: &GroupResource) {
+    pub(crate) fn unfollow(&self, resource: &GroupResource) {
         let mut shared = self.lock();
         if let Some((_, scope)) = shared.followers.remove(resource) {
             scope.cancel();

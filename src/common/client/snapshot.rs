@@ -116,7 +116,7 @@ impl State {
 
     /// Whether all built-in resources have been listed. Custom resources may depend on a conversion webhook that does
     /// not respond, so controllers do not wait for them.
-    pub fn all_synced(&self) -> bool {
+    pub(crate) fn all_synced(&self) -> bool {
         self.followed.values().all(|followed| followed.synced || followed.kind.is_custom())
     }
 
@@ -316,11 +316,6 @@ impl Snapshot {
     pub fn pods_on_node(&self, node: &str) -> Vec<ObjectView<Pod>> {
         let keys = self.state.by_node.get(node);
         keys.into_iter().flatten().filter_map(|key| self.get(key)).collect()
-    }
-
-    /// Names of all nodes that pods are bound to, including missing ones.
-    pub fn nodes_with_pods(&self) -> impl Iterator<Item = &str> {
-        self.state.by_node.keys().map(|name| &**name)
     }
 
     /// The watched kinds.

@@ -32,7 +32,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    pub fn is_reachable_from(&self, node: &ObjectView<Node>) -> bool {
+    pub(crate) fn is_reachable_from(&self, node: &ObjectView<Node>) -> bool {
         self.required_nodes.iter().all(|required| required.matches(&node.meta().labels, node.name()))
     }
 }
@@ -89,7 +89,7 @@ pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Storage> {
 }
 
 /// Returns whether these two replicas have a volume in common that only one node may mount.
-pub fn share_a_disk(pod: &ObjectView<Pod>, other: &ObjectView<Pod>, find: Lookup<'_>) -> bool {
+pub(crate) fn share_a_disk(pod: &ObjectView<Pod>, other: &ObjectView<Pod>, find: Lookup<'_>) -> bool {
     let is_for_many_nodes = |key: &Key| {
         let claim = find(key)?;
         let volume = find(&volume_key(&claim)?)?;

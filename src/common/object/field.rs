@@ -157,10 +157,6 @@ impl FieldErrors {
         self.push_shown(ErrorType::Invalid, field, detail, Some(shown));
     }
 
-    pub fn type_invalid(&mut self, field: impl Into<String>, value: impl Into<Tree>, detail: impl fmt::Display) {
-        self.push(ErrorType::TypeInvalid, field, detail, Some(value.into()));
-    }
-
     pub fn duplicate(&mut self, field: impl Into<String>, value: impl Into<Tree>) {
         self.push(ErrorType::Duplicate, field, "", Some(value.into()));
     }

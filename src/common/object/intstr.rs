@@ -37,14 +37,6 @@ impl IntOrString {
             }
         }
     }
-
-    /// The integer or the parsed string. An invalid string gives 0, as upstream.
-    pub fn int_value(&self) -> i32 {
-        match self {
-            Self::Int(value) => *value,
-            Self::String(text) => text.parse().unwrap_or(0),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ impl<'de> Visitor<'de> for MetaVisitor<'_> {
 
 impl Meta {
     /// Parses an object's JSON only up to the end of `metadata`.
-    pub fn from_json(bytes: &[u8]) -> serde_json::Result<Self> {
+    pub(crate) fn from_json(bytes: &[u8]) -> serde_json::Result<Self> {
         let mut found = None;
         match serde_json::Deserializer::from_slice(bytes).deserialize_map(MetaVisitor(&mut found)) {
             Err(error) if found.is_none() => Err(error),

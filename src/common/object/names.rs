@@ -18,10 +18,6 @@ pub fn dns1123_subdomain(name: &str, is_prefix: bool) -> Messages {
     is_dns1123_subdomain(&masked(name, is_prefix))
 }
 
-pub fn dns1035_label(name: &str, is_prefix: bool) -> Messages {
-    is_dns1035_label(&masked(name, is_prefix))
-}
-
 /// A name that is valid in a URL path, as RBAC objects have.
 pub fn path_segment(name: &str, is_prefix: bool) -> Messages {
     let mut messages = Vec::new();
@@ -323,7 +319,7 @@ pub fn regex(message: &str, expression: &str, examples: &[&str]) -> String {
     format!("{message} (e.g. {}regex used for validation is '{expression}')", examples.join(" or "))
 }
 
-pub fn too_long(max: usize) -> String {
+pub(crate) fn too_long(max: usize) -> String {
     format!("must be no more than {max} characters")
 }
 

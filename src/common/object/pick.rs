@@ -74,7 +74,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
 /// The offset of the string at `path`, after its quote. `None` if it is missing or has escapes.
 ///
 /// The JSON is read only up to that string.
-pub fn locate_text(json: &[u8], path: &[&str]) -> Option<usize> {
+pub(crate) fn locate_text(json: &[u8], path: &[&str]) -> Option<usize> {
     // A search is ten times as fast as the parser.
     let text = std::str::from_utf8(json).ok()?;
     if !text.contains(path.last()?) {

@@ -130,7 +130,7 @@ impl Quantity {
     }
 
     /// Rounds up to a whole number.
-    pub fn rounded_up(self) -> Self {
+    pub(crate) fn rounded_up(self) -> Self {
         Self { nanos: div_ceil_away(self.nanos, NANO).saturating_mul(NANO), ..self }
     }
 

@@ -29,7 +29,7 @@ pub fn amounts(tree: &Tree, path: &str) -> Sum {
 }
 
 /// Like [`container_requests`], with `of` giving each container's resources.
-pub fn container_sum(spec: &Tree, of: impl Fn(&Tree) -> Sum) -> Sum {
+pub(crate) fn container_sum(spec: &Tree, of: impl Fn(&Tree) -> Sum) -> Sum {
     let mut together = Sum::new();
     spec.items("containers").iter().for_each(|container| add(&mut together, &of(container)));
     let (mut sidecars, mut greediest) = (Sum::new(), Sum::new());

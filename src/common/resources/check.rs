@@ -42,7 +42,7 @@ impl<'t> Field<'t> {
     }
 
     /// The path of a nested field.
-    pub fn path_to(&self, steps: &str) -> String {
+    pub(crate) fn path_to(&self, steps: &str) -> String {
         self.path.child(steps).to_string()
     }
 
@@ -119,17 +119,17 @@ impl<'t> Field<'t> {
     }
 
     /// Like [`Field::invalid`], with the value shown as upstream's internal type `kind` (see [`internal_types`]).
-    pub fn invalid_as(&self, kind: &str, errors: &mut FieldErrors, detail: impl std::fmt::Display) {
+    pub(crate) fn invalid_as(&self, kind: &str, errors: &mut FieldErrors, detail: impl std::fmt::Display) {
         errors.lazily(|errors| errors.invalid_shown(&*self.path, &internal_types::compact(kind, self.value), detail));
     }
 
     /// Like [`Field::not_supported`], with the value shown as in [`Field::invalid_as`].
-    pub fn not_supported_as(&self, kind: &str, errors: &mut FieldErrors, supported: &[&str]) {
+    pub(crate) fn not_supported_as(&self, kind: &str, errors: &mut FieldErrors, supported: &[&str]) {
         errors.not_supported_shown(&*self.path, &internal_types::compact(kind, self.value), supported);
     }
 
     /// Like [`Field::invalid`], for strings: a missing one is shown as `""`.
-    pub fn invalid_text(&self, errors: &mut FieldErrors, detail: impl std::fmt::Display) {
+    pub(crate) fn invalid_text(&self, errors: &mut FieldErrors, detail: impl std::fmt::Display) {
         errors.lazily(|errors| errors.invalid(&*self.path, self.str(), detail));
     }
 
@@ -154,7 +154,7 @@ impl<'t> Field<'t> {
     }
 
     /// Like [`Field::format`], for numbers.
-    pub fn number_format(&self, errors: &mut FieldErrors, messages: Vec<String>) {
+    pub(crate) fn number_format(&self, errors: &mut FieldErrors, messages: Vec<String>) {
         for message in messages {
             errors.invalid(&*self.path, self.int().unwrap_or(0), message);
         }
@@ -252,27 +252,27 @@ impl<'t> Field<'t> {
     }
 
     /// Validates that an optional number is not negative.
-    pub fn nonnegative(&self, errors: &mut FieldErrors) {
+    pub(crate) fn nonnegative(&self, errors: &mut FieldErrors) {
         if self.int().is_some_and(|number| number < 0) {
             self.invalid(errors, "must be greater than or equal to 0");
         }
     }
 
-    pub fn positive(&self, errors: &mut FieldErrors) {
+    pub(crate) fn positive(&self, errors: &mut FieldErrors) {
         if self.int().is_some_and(|number| number <= 0) {
             self.invalid(errors, "must be greater than 0");
         }
     }
 
     /// Validates that the value did not change.
-    pub fn immutable(&self, errors: &mut FieldErrors, old: &Tree) {
+    pub(crate) fn immutable(&self, errors: &mut FieldErrors, old: &Tree) {
         if self.value != old {
             errors.push(ErrorType::Invalid, &*self.path, "field is immutable", Some(self.value.clone()));
         }
     }
 
     /// Like [`Field::immutable`], with the value shown as upstream's internal type `kind`.
-    pub fn immutable_as(&self, kind: &str, errors: &mut FieldErrors, old: &Tree) {
+    pub(crate) fn immutable_as(&self, kind: &str, errors: &mut FieldErrors, old: &Tree) {
         if self.value != old {
             self.invalid_as(kind, errors, "field is immutable");
         }
@@ -285,12 +285,12 @@ pub fn at<'t>(tree: &'t Tree, path: &str) -> &'t Tree {
 }
 
 /// Validates that the value at `path` did not change.
-pub fn immutable(errors: &mut FieldErrors, new: &Tree, old: &Tree, path: &str) {
+pub(crate) fn immutable(errors: &mut FieldErrors, new: &Tree, old: &Tree, path: &str) {
     Field::root(new).child(path).immutable(errors, at(old, path));
 }
 
 /// Validates a domain-prefixed path such as `example.com/ingress-controller`.
-pub fn check_prefixed_path(place: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_prefixed_path(place: &Field, errors: &mut FieldErrors) {
     match place.str().split_once('/') {
         _ if place.is_empty() => place.required(errors, ""),
         Some((host, path)) if !host.is_empty() && !path.is_empty() => {

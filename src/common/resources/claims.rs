@@ -9,17 +9,17 @@ use super::podspec::warnings::fractional_bytes;
 use super::quantities;
 use skiff_object::names;
 
-pub const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
-pub const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
+pub(crate) const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
+pub(crate) const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 
 /// Validates the claim template of an ephemeral volume.
-pub fn check_template(template: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_template(template: &Field, errors: &mut FieldErrors) {
     check_template_metadata(&template.child("metadata"), errors);
     check_spec(&template.child("spec"), errors);
 }
 
 /// Validates the metadata of a claim template: only labels and annotations may be set.
-pub fn check_template_metadata(meta: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_template_metadata(meta: &Field, errors: &mut FieldErrors) {
     check_annotations(&meta.child("annotations"), errors);
     check_labels(&meta.child("labels"), errors);
     for field in [
@@ -45,7 +45,7 @@ pub fn check_template_metadata(meta: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_spec(spec: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_spec(spec: &Field, errors: &mut FieldErrors) {
     let modes = spec.child("accessModes");
     modes.nonempty(errors, "at least 1 access mode is required");
     check_selector(&spec.child("selector"), errors);
@@ -81,14 +81,14 @@ pub fn check_spec(spec: &Field, errors: &mut FieldErrors) {
 }
 
 /// Warns about a storage request with fractional bytes.
-pub fn warn_of_spec(spec: &Field, warnings: &mut Vec<String>) {
+pub(crate) fn warn_of_spec(spec: &Field, warnings: &mut Vec<String>) {
     for kind in ["requests", "limits"] {
         fractional_bytes(&spec.child("resources").child(kind).key("storage"), warnings);
     }
 }
 
 /// Validates access modes; `ReadWriteOncePod` excludes the others.
-pub fn check_access_modes(modes: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_access_modes(modes: &Field, errors: &mut FieldErrors) {
     let (mut single, mut other) = (false, false);
     for mode in modes.items() {
         let known = ACCESS_MODES.contains(&mode.str());
@@ -104,7 +104,7 @@ pub fn check_access_modes(modes: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates the name of a storage class, which may be absent or empty.
-pub fn check_class(class: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_class(class: &Field, errors: &mut FieldErrors) {
     class.format_unless_empty(errors, names::is_dns1123_subdomain);
 }
 

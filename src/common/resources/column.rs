@@ -59,8 +59,8 @@ pub enum Columns {
 
 impl Column {
     pub const NAME: Self = Self { format: "name", ..Self::path("Name", "metadata.name") };
-    pub const AGE: Self = Self::age("Age", "metadata.creationTimestamp");
-    pub const CREATED_AT: Self = Self { kind: "date", ..Self::path("Created At", "metadata.creationTimestamp") };
+    pub(crate) const AGE: Self = Self::age("Age", "metadata.creationTimestamp");
+    pub(crate) const CREATED_AT: Self = Self { kind: "date", ..Self::path("Created At", "metadata.creationTimestamp") };
 
     /// Columns of kinds without a printer upstream.
     pub const UNKNOWN: &'static [Self] = &[Self::NAME, Self::CREATED_AT];
@@ -75,7 +75,7 @@ impl Column {
     }
 
     /// Like [`Column::path`], with a default text.
-    pub const fn path_or(name: &'static str, path: &'static str, or: &'static str) -> Self {
+    pub(crate) const fn path_or(name: &'static str, path: &'static str, or: &'static str) -> Self {
         Self::new(name, Cell::PathOr(path, or))
     }
 
@@ -88,7 +88,7 @@ impl Column {
         Self::new(name, Cell::With(cell))
     }
 
-    pub const fn with_now(name: &'static str, cell: fn(&Tree, Timestamp) -> Tree) -> Self {
+    pub(crate) const fn with_now(name: &'static str, cell: fn(&Tree, Timestamp) -> Tree) -> Self {
         Self::new(name, Cell::WithNow(cell))
     }
 
@@ -102,12 +102,12 @@ impl Column {
     }
 
     /// Shown by `-o wide` only.
-    pub const fn wide(self) -> Self {
+    pub(crate) const fn wide(self) -> Self {
         Self { priority: 1, ..self }
     }
 
     /// Adds a cell to every row without an entry in `columnDefinitions`.
-    pub const fn unannounced(self) -> Self {
+    pub(crate) const fn unannounced(self) -> Self {
         Self { announced: false, ..self }
     }
 

@@ -96,7 +96,7 @@ impl Version {
         Self { name, schema, on: true }
     }
 
-    pub const fn off(name: &'static str, schema: &'static str) -> Self {
+    pub(crate) const fn off(name: &'static str, schema: &'static str) -> Self {
         Self { name, schema, on: false }
     }
 }
@@ -222,7 +222,7 @@ pub struct ScalePaths {
 
 impl ScalePaths {
     /// The paths of built-in workloads.
-    pub const WORKLOAD: Self = Self {
+    pub(crate) const WORKLOAD: Self = Self {
         replicas: std::borrow::Cow::Borrowed("spec.replicas"),
         status_replicas: std::borrow::Cow::Borrowed("status.replicas"),
         selector: std::borrow::Cow::Borrowed("spec.selector"),

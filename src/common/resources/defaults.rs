@@ -3,7 +3,7 @@
 use skiff_object::tree::{Tree, TreePath};
 
 /// Sets a string if it is missing or empty.
-pub fn set_if_empty(tree: &mut Tree, path: &str, value: impl Into<Tree>) {
+pub(crate) fn set_if_empty(tree: &mut Tree, path: &str, value: impl Into<Tree>) {
     if tree.text(path).is_empty() {
         tree.set(path, value);
     }

@@ -196,7 +196,7 @@ fn schema_or(value: &Tree) -> Tree {
 }
 
 /// The difference between two pod specs, as upstream's internal types.
-pub fn pod_difference(old: &Tree, new: &Tree) -> String {
+pub(crate) fn pod_difference(old: &Tree, new: &Tree) -> String {
     let shown = |spec: &Tree| {
         let mut spec = spec.clone();
         // The internal spec always has a security context.

@@ -29,7 +29,7 @@ fn is_mapped(address: IpAddr) -> bool {
 }
 
 /// Validates an address in a field with legacy rules: no leading zeros or IPv4-mapped IPv6 addresses.
-pub fn check_legacy(place: &Field, errors: &mut FieldErrors) -> Option<IpAddr> {
+pub(crate) fn check_legacy(place: &Field, errors: &mut FieldErrors) -> Option<IpAddr> {
     let text = place.str();
     let Some(address) = parse_sloppy(text) else {
         place.invalid_text(errors, "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)");
@@ -45,7 +45,7 @@ pub fn check_legacy(place: &Field, errors: &mut FieldErrors) -> Option<IpAddr> {
 }
 
 /// Validates an address in canonical form.
-pub fn check_strict(place: &Field, errors: &mut FieldErrors) -> Option<IpAddr> {
+pub(crate) fn check_strict(place: &Field, errors: &mut FieldErrors) -> Option<IpAddr> {
     let before = errors.count();
     let address = check_legacy(place, errors)?;
     if errors.count() == before && address.to_string() != place.str() {
@@ -55,14 +55,14 @@ pub fn check_strict(place: &Field, errors: &mut FieldErrors) -> Option<IpAddr> {
 }
 
 /// Parses a CIDR; octets may have leading zeros.
-pub fn parse_network_sloppy(text: &str) -> Option<IpNet> {
+pub(crate) fn parse_network_sloppy(text: &str) -> Option<IpNet> {
     let (address, length) = text.split_once('/')?;
     let plain = !length.is_empty() && length.len() <= 3 && length.bytes().all(|c| c.is_ascii_digit());
     IpNet::new(parse_sloppy(address)?, plain.then(|| length.parse().ok())??).ok()
 }
 
 /// Validates a CIDR in a field with legacy rules.
-pub fn check_network_legacy(place: &Field, errors: &mut FieldErrors) -> Option<IpNet> {
+pub(crate) fn check_network_legacy(place: &Field, errors: &mut FieldErrors) -> Option<IpNet> {
     let text = place.str();
     let Some(network) = parse_network_sloppy(text) else {
         place.invalid_text(errors, "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)");
@@ -81,7 +81,7 @@ pub fn check_network_legacy(place: &Field, errors: &mut FieldErrors) -> Option<I
 }
 
 /// Validates a CIDR in canonical form.
-pub fn check_network_strict(place: &Field, errors: &mut FieldErrors) -> Option<IpNet> {
+pub(crate) fn check_network_strict(place: &Field, errors: &mut FieldErrors) -> Option<IpNet> {
     let before = errors.count();
     let network = check_network_legacy(place, errors)?;
     if errors.count() == before && network.to_string() != place.str() {
@@ -91,7 +91,7 @@ pub fn check_network_strict(place: &Field, errors: &mut FieldErrors) -> Option<I
 }
 
 /// Validates an endpoint address: not unspecified, loopback or link-local.
-pub fn check_reachable(place: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_reachable(place: &Field, errors: &mut FieldErrors) {
     let Some(address) = parse_sloppy(place.str()) else {
         return place.invalid_text(errors, "must be a valid IP address");
     };
@@ -114,7 +114,7 @@ pub fn check_reachable(place: &Field, errors: &mut FieldErrors) {
 }
 
 /// Whether the addresses include both families.
-pub fn is_dual_stack(addresses: &[IpAddr]) -> bool {
+pub(crate) fn is_dual_stack(addresses: &[IpAddr]) -> bool {
     addresses.iter().any(IpAddr::is_ipv4) && addresses.iter().any(IpAddr::is_ipv6)
 }
 
@@ -134,7 +134,7 @@ pub fn warning(place: &Field) -> Option<String> {
 }
 
 /// Like [`warning`], for a CIDR.
-pub fn network_warnings(place: &Field) -> Vec<String> {
+pub(crate) fn network_warnings(place: &Field) -> Vec<String> {
     let (path, text) = (&place.path, place.str());
     let Some(network) = parse_network_sloppy(text) else { return Vec::new() };
     let (plain, address) = (network.trunc(), network.addr().to_canonical());

@@ -10,7 +10,7 @@ use super::check::Field;
 use skiff_object::names;
 
 /// Maximum total size of an object's annotations, keys and values.
-pub const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
+pub(crate) const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 
 pub fn check_labels(labels: &Field, errors: &mut FieldErrors) {
     for (key, value) in labels.entries() {
@@ -23,7 +23,7 @@ pub fn check_labels(labels: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_annotations(annotations: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_annotations(annotations: &Field, errors: &mut FieldErrors) {
     let mut bytes = 0;
     for (key, value) in annotations.entries() {
         for message in names::is_qualified_name(&key.to_lowercase()) {
@@ -37,7 +37,7 @@ pub fn check_annotations(annotations: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates an optional `LabelSelector`.
-pub fn check_selector(selector: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_selector(selector: &Field, errors: &mut FieldErrors) {
     check_labels(&selector.child("matchLabels"), errors);
 
     let requirements = selector.child("matchExpressions");
@@ -64,12 +64,12 @@ pub fn check_selector(selector: &Field, errors: &mut FieldErrors) {
 }
 
 /// Whether a `LabelSelector` has no requirements.
-pub fn is_empty_selector(selector: &Tree) -> bool {
+pub(crate) fn is_empty_selector(selector: &Tree) -> bool {
     selector.map("matchLabels").is_none_or(|labels| labels.is_empty()) && selector.items("matchExpressions").is_empty()
 }
 
 /// Whether a `LabelSelector` matches these labels. An invalid one matches nothing.
-pub fn selects(selector: &Tree, labels: &Tree) -> bool {
+pub(crate) fn selects(selector: &Tree, labels: &Tree) -> bool {
     let label = |key: &str| labels.get(key).and_then(Tree::as_str);
     let exact = selector.map("matchLabels").into_iter().flatten();
     let expression = |requirement: &Tree| {
@@ -88,7 +88,7 @@ pub fn selects(selector: &Tree, labels: &Tree) -> bool {
 }
 
 /// Validates a list of `metav1.Condition` with unique types.
-pub fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
     let mut seen = BTreeMap::new();
     for condition in conditions.items() {
         let kind = condition.child("type");

@@ -137,7 +137,7 @@ fn check_replaced(resource: &Resource, new: &Tree, old: &Tree, checks: UpdateChe
 }
 
 /// Validates that finalizers without a domain are standard ones.
-pub fn check_kube_finalizers(meta: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_kube_finalizers(meta: &Field, errors: &mut FieldErrors) {
     for finalizer in meta.child("finalizers").items() {
         if !finalizer.str().contains('/') && !matches!(finalizer.str(), "kubernetes" | ORPHAN | FOREGROUND) {
             finalizer.invalid_text(errors, "name is neither a standard finalizer name nor is it fully qualified");
@@ -146,7 +146,7 @@ pub fn check_kube_finalizers(meta: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates the metadata of a new object, or of a template.
-pub fn check_create(
+pub(crate) fn check_create(
     meta: &Field,
     is_namespaced: bool,
     name_format: &dyn Fn(&str, bool) -> Vec<String>,
@@ -273,7 +273,7 @@ fn check_managed_fields(entries: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates the name of a field manager, in managed fields and as a query parameter.
-pub fn check_field_manager(manager: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_field_manager(manager: &Field, errors: &mut FieldErrors) {
     manager.max_bytes(errors, 128);
     for (at, c) in manager.str().char_indices().filter(|(_, c)| c.is_control()) {
         let detail = format!("invalid character U+{:04X} (at position {at})", c as u32);

@@ -165,7 +165,7 @@ impl Group {
 }
 
 /// Sort key of a version: `v2` before `v1` before `v2beta1` before `v1alpha1` before other names.
-pub fn version_rank(version: &str) -> (u8, u64, u64) {
+pub(crate) fn version_rank(version: &str) -> (u8, u64, u64) {
     let parse = || {
         let rest = version.strip_prefix('v')?;
         let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());

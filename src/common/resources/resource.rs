@@ -135,10 +135,6 @@ impl Resource {
     pub fn error_gvk(&self, version: &str) -> Gvk {
         Gvk { group: self.stored_as.group().to_owned().into(), ..self.gvk(version) }
     }
-
-    pub fn list_gvk(&self, version: &str) -> Gvk {
-        Gvk { kind: self.list_kind.clone(), ..self.gvk(version) }
-    }
 }
 
 impl ResourceVersion {

@@ -29,7 +29,7 @@ use http::Method;
 
 pub use error::Error;
 pub use gateway::Gateway;
-pub use program::{Program, find, installed};
+pub use program::{find, installed};
 pub use relay::upload;
 pub use room::{MEMORY_BYTES_MIN, offer_caches};
 pub use shared::Shared;

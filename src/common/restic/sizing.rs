@@ -34,7 +34,7 @@ impl Sizing {
     }
 
     /// Aims at the memory that pods leave, since restic is stopped if it takes more. The limit stays.
-    pub fn within(self, spare_bytes: u64) -> Self {
+    pub(crate) fn within(self, spare_bytes: u64) -> Self {
         // With less, the collector would run without a pause.
         let target_bytes = self.memory_bytes.min(spare_bytes.max(MEMORY_PER_THREAD_BYTES));
         Self { target_bytes, threads: self.threads.min(target_bytes / MEMORY_PER_THREAD_BYTES).max(1), ..self }

@@ -122,7 +122,7 @@ impl Process {
         self.name.program == kind.program
     }
 
-    pub fn has_build(&self, build: &str) -> bool {
+    pub(crate) fn has_build(&self, build: &str) -> bool {
         self.name.build == build && self.name.pid != 0
     }
 
@@ -158,7 +158,7 @@ impl Process {
     }
 
     /// Cleans up after the connection has failed with `error`. Returns what has happened to the child.
-    pub async fn bury(&mut self, error: &io::Error) -> String {
+    pub(crate) async fn bury(&mut self, error: &io::Error) -> String {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         let has_hung_up = matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof);
         let _ = fs::remove_file(self.name.path_in(&self.dir)); // otherwise the next parent removes it

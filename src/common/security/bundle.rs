@@ -82,7 +82,7 @@ impl Bundle {
     }
 
     /// Whether the signer issued `certificate`.
-    pub fn has_issued(&self, certificate: &[u8]) -> bool {
+    pub(crate) fn has_issued(&self, certificate: &[u8]) -> bool {
         parse(certificate).zip(parse(&self.signer)).is_some_and(|(leaf, signer)| {
             leaf.issuer().as_raw() == self.subject && leaf.verify_signature(Some(signer.public_key())).is_ok()
         })

@@ -10,7 +10,7 @@ use rcgen::{
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-pub use super::bundle::AuthorityError;
+pub(crate) use super::bundle::AuthorityError;
 use super::bundle::Bundle;
 use super::der::{self, Field};
 use super::{Identity, SecurityError, keys, random_bytes, read_pem, requested, x509};
@@ -164,7 +164,7 @@ impl Authority {
     }
 
     /// Signs a PEM certificate signing request with the requested subject and names, for these usages.
-    pub fn sign_as_requested(
+    pub(crate) fn sign_as_requested(
         &self,
         request: &str,
         usages: Vec<KeyUsagePurpose>,
@@ -201,7 +201,7 @@ impl Authority {
     }
 
     /// Issues a certificate with a new key, and writes both to their files.
-    pub fn issue_to(
+    pub(crate) fn issue_to(
         &self,
         certificate: &Path,
         key: &Path,

@@ -24,7 +24,7 @@ pub enum KeyError {
 }
 
 /// The first private key in `pem`.
-pub fn private_key(pem: &str) -> Result<KeyPair, KeyError> {
+pub(crate) fn private_key(pem: &str) -> Result<KeyPair, KeyError> {
     if pem.contains("ENCRYPTED PRIVATE KEY") || pem.contains(",ENCRYPTED") {
         return Err(KeyError::Encrypted);
     }
@@ -32,7 +32,7 @@ pub fn private_key(pem: &str) -> Result<KeyPair, KeyError> {
 }
 
 /// The distinct SubjectPublicKeyInfos of the private keys in `pem`, then those of its public keys.
-pub fn public_keys(pem: &str) -> Result<Vec<Vec<u8>>, KeyError> {
+pub(crate) fn public_keys(pem: &str) -> Result<Vec<Vec<u8>>, KeyError> {
     let private = PrivateKeyDer::pem_slice_iter(pem.as_bytes())
         .map(|key| Ok(key_pair(&key.map_err(|_| KeyError::Missing)?)?.subject_public_key_info()));
     let public = SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes())
@@ -48,7 +48,7 @@ pub fn public_keys(pem: &str) -> Result<Vec<Vec<u8>>, KeyError> {
 }
 
 /// The key without its PKCS #8 envelope.
-pub fn unwrapped(key: &KeyPair) -> Option<&[u8]> {
+pub(crate) fn unwrapped(key: &KeyPair) -> Option<&[u8]> {
     der::content(der::elements(key.serialized_der())?.get(2)?)
 }
 

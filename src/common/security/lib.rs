@@ -13,7 +13,7 @@ pub mod encryption;
 pub mod join;
 pub mod keys;
 pub mod kubeconfig;
-pub mod managed_certificate;
+mod managed_certificate;
 pub mod node_password;
 pub mod pki;
 mod requested;

@@ -122,14 +122,8 @@ impl Pki {
         SHARED.iter().chain(present).map(read).collect()
     }
 
-    /// Returns a secret that all servers have. It changes when a rotation of the CAs is finished.
-    pub fn sealing_key(&self) -> Result<String, SecurityError> {
-        let mut files = self.shared()?;
-        let key = files.remove(SEALING_KEY).or_else(|| files.remove("server-ca.key"));
-        key.ok_or_else(|| SecurityError::damaged("server-ca.key", "the file is missing"))
-    }
-
-    /// Returns [`Pki::sealing_key`], followed by the keys with which other servers encrypt or have encrypted.
+    /// Returns a secret that all servers have, followed by the keys with which other servers encrypt or have encrypted.
+    /// The first changes when a rotation of the CAs is finished.
     pub fn sealing_keys(&self) -> Result<Vec<String>, SecurityError> {
         let mut files = self.shared()?;
         let former = rotation::former_sealing_keys(&files)?;

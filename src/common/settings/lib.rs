@@ -4,6 +4,6 @@ mod backend;
 mod joining;
 mod network;
 
-pub use backend::{Backend, vxlan_overhead};
+pub use backend::Backend;
 pub use joining::{SecretText, ServerUrl};
 pub use network::{NetworkConfig, nth_address};

@@ -23,11 +23,12 @@ mod stream;
 
 use serde::{Deserialize, Serialize};
 
-pub use agent::{Agent, Resolve};
+pub use agent::Agent;
 pub use pool::ServerPool;
 pub use relay::{start_relay, start_shortcut};
-pub use sessions::{Session, Sessions};
-pub use stream::{Connection, body_of, bytes_of, connection, outgoing, writer};
+pub use sessions::Sessions;
+use stream::Connection;
+pub use stream::{body_of, bytes_of, connection, outgoing, writer};
 
 /// The endpoint at which an agent opens a session.
 pub const SESSION: &str = "/v1-skiff/tunnel";

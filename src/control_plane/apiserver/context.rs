@@ -40,7 +40,7 @@ pub struct Peer {
 
 impl Peer {
     /// Moves the connection out of the limits for anonymous clients, with the first user that has authenticated on it.
-    pub fn identify(&self, user: &User) {
+    pub(crate) fn identify(&self, user: &User) {
         let Some(place) = self.place.as_ref().filter(|place| place.is_anonymous() && user.name != ANONYMOUS) else {
             return;
         };
@@ -81,7 +81,7 @@ impl RequestState {
         self.user.get().cloned().unwrap_or_default()
     }
 
-    pub fn set_user(&self, user: Arc<User>) {
+    pub(crate) fn set_user(&self, user: Arc<User>) {
         let _ = self.user.set(user);
     }
 
@@ -93,7 +93,7 @@ impl RequestState {
         let _ = self.credential.set(credential);
     }
 
-    pub fn set_seat(&self, seat: Seat) {
+    pub(crate) fn set_seat(&self, seat: Seat) {
         *self.seat.lock() = Some(seat);
     }
 }
@@ -160,7 +160,7 @@ impl RequestContext {
     }
 
     /// The flow control seat, to keep it after the response has started, or to give it up early.
-    pub fn take_seat(&self) -> Option<Seat> {
+    pub(crate) fn take_seat(&self) -> Option<Seat> {
         self.seat.lock().take()
     }
 
@@ -169,7 +169,7 @@ impl RequestContext {
     }
 
     /// Whether the client asked for indented output.
-    pub fn pretty(&self) -> bool {
+    pub(crate) fn pretty(&self) -> bool {
         negotiate::is_pretty(&self.line, self.header(header::USER_AGENT))
     }
 

@@ -23,7 +23,7 @@ pub enum Page {
 }
 
 impl Page {
-    pub const EVERY: &'static [Self] = &[Self::Health, Self::Live, Self::Ready];
+    pub(crate) const EVERY: &'static [Self] = &[Self::Health, Self::Live, Self::Ready];
     const ALL: [(&'static str, Self); 3] = [("healthz", Self::Health), ("livez", Self::Live), ("readyz", Self::Ready)];
 
     fn name(self) -> &'static str {

@@ -7,7 +7,7 @@
 
 pub mod admission;
 pub mod aggregate;
-pub mod alloc;
+mod alloc;
 pub mod answer;
 mod api;
 pub mod audit;
@@ -20,7 +20,7 @@ mod costly;
 pub mod crd;
 pub mod departure;
 mod dialer;
-pub mod discovery;
+mod discovery;
 mod encode;
 mod endpoints;
 pub mod expiry;
@@ -39,7 +39,7 @@ mod media_type;
 pub mod metrics;
 pub mod negotiate;
 mod node_sync;
-pub mod openapi;
+mod openapi;
 mod options;
 pub mod outgoing;
 pub mod pipeline;
@@ -53,7 +53,7 @@ mod router;
 mod scrape_metrics;
 pub mod server;
 pub mod settings;
-pub mod slis;
+mod slis;
 mod stale_series;
 mod stream;
 mod streams;
@@ -64,7 +64,7 @@ mod usage_source;
 pub mod version;
 mod watch_socket;
 
-pub use pipeline::{Api, Events, Setup};
+pub use pipeline::{Api, Setup};
 pub use settings::Settings;
 
 #[cfg(test)]

@@ -386,7 +386,7 @@ impl Metrics {
         ]
     }
 
-    pub fn render_start(&self, page: &mut String) {
+    pub(crate) fn render_start(&self, page: &mut String) {
         let help = "Start time of the process, in seconds since the Unix epoch.";
         Samples::new(page, "process_start_time_seconds", "gauge", help).add(&[], self.start_secs);
     }

@@ -44,7 +44,7 @@ impl Format {
     }
 }
 
-pub fn content_type(encoding: Encoding) -> &'static str {
+pub(crate) fn content_type(encoding: Encoding) -> &'static str {
     match encoding {
         Encoding::Json => "application/json",
         Encoding::Yaml => "application/yaml",
@@ -53,7 +53,7 @@ pub fn content_type(encoding: Encoding) -> &'static str {
 }
 
 /// Whether the client asked for indented output.
-pub fn is_pretty(line: &RequestLine, user_agent: &str) -> bool {
+pub(crate) fn is_pretty(line: &RequestLine, user_agent: &str) -> bool {
     match line.param("pretty") {
         Some(value) if !value.is_empty() => matches!(value, "1" | "t" | "T" | "true" | "TRUE" | "True"),
         // Indent for terminals and browsers.
@@ -68,7 +68,7 @@ const READABLE: [&str; 3] = ["application/json", "application/yaml", "applicatio
 const STREAMED: [&str; 2] = ["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
 
 /// The format for errors: one that the client accepts, or else JSON.
-pub fn accept_for_errors(header: &str, pretty: bool) -> Format {
+pub(crate) fn accept_for_errors(header: &str, pretty: bool) -> Format {
     first_of(header, pretty, |format| format.shape == Shape::Whole).unwrap_or(Format { pretty: true, ..Format::JSON })
 }
 
@@ -79,7 +79,7 @@ pub fn accept(header: &str, pretty: bool) -> Result<Format, Status> {
 }
 
 /// The response format for a resource or subresource.
-pub fn accept_for(
+pub(crate) fn accept_for(
     resource: &Resource,
     subresource: &str,
     verb: Verb,
@@ -156,7 +156,7 @@ fn not_acceptable(accepted: &[&str]) -> Status {
 }
 
 /// The error for requesting list metadata of a single object, or vice versa.
-pub fn no_such_shape(resource: &Resource, shape: Shape) -> Status {
+pub(crate) fn no_such_shape(resource: &Resource, shape: Shape) -> Status {
     let is_list = shape == Shape::PartialObject;
     let (asked, found, suffix) =
         if is_list { ("PartialObjectMetadata", "a", "List") } else { ("PartialObjectMetadataList", "not a", "") };
@@ -169,7 +169,7 @@ pub fn no_such_shape(resource: &Resource, shape: Shape) -> Status {
 }
 
 /// The encoding of a body. An absent or empty type means JSON.
-pub fn body_encoding(content_type: &str) -> Result<Encoding, Status> {
+pub(crate) fn body_encoding(content_type: &str) -> Result<Encoding, Status> {
     if content_type.is_empty() {
         return Ok(Encoding::Json);
     }
@@ -186,7 +186,7 @@ const PATCHES: &[(&str, PatchKind)] = &[
 ];
 
 /// The kind of a patch. Custom resources take no strategic merge patches.
-pub fn patch_kind(content_type: &str, custom: bool) -> Result<PatchKind, Status> {
+pub(crate) fn patch_kind(content_type: &str, custom: bool) -> Result<PatchKind, Status> {
     let taken = || PATCHES.iter().filter(|(_, kind)| !custom || *kind != PatchKind::Strategic);
     let media = |text: &str| text.split(';').next().unwrap_or_default().to_owned();
     let is_routed = |part: &str| taken().any(|(name, _)| *name == media(part).trim_matches(' '));

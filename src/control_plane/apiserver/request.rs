@@ -54,12 +54,12 @@ impl RequestLine {
         self.param(name).is_some_and(truth)
     }
 
-    pub fn is_watch(&self) -> bool {
+    pub(crate) fn is_watch(&self) -> bool {
         self.verb == "watch"
     }
 
     /// The pipeline's verb, for methods that have one.
-    pub fn pipeline_verb(&self) -> Option<Verb> {
+    pub(crate) fn pipeline_verb(&self) -> Option<Verb> {
         Some(match self.verb {
             "get" => Verb::Get,
             "list" => Verb::List,
@@ -85,12 +85,12 @@ impl RequestLine {
 }
 
 /// How upstream reads booleans in queries: everything but `false` and `0` is true.
-pub fn truth(value: &str) -> bool {
+pub(crate) fn truth(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }
 
 /// Parses a query into decoded names and values.
-pub fn read_query(query: &str) -> Vec<(String, String)> {
+pub(crate) fn read_query(query: &str) -> Vec<(String, String)> {
     query
         .split('&')
         .filter(|part| !part.is_empty())

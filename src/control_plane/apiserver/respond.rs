@@ -51,7 +51,7 @@ pub struct EncodedResponse {
 
 impl View {
     /// Reads the options of the chosen shape.
-    pub fn include(line: &RequestLine, format: Format) -> Result<Include, Status> {
+    pub(crate) fn include(line: &RequestLine, format: Format) -> Result<Include, Status> {
         if format.shape != Shape::Table {
             return Ok(Include::default());
         }
@@ -102,7 +102,7 @@ impl View {
     }
 
     /// One object in any of its versions.
-    pub fn one_tree(&self, tree: &Tree) -> Result<Bytes, Status> {
+    pub(crate) fn one_tree(&self, tree: &Tree) -> Result<Bytes, Status> {
         // Subresources may return another kind, such as Scale or TokenRequest.
         let is_other = tree.text("kind") != self.resource.kind;
         match self.format.shape {
@@ -121,7 +121,7 @@ impl View {
     }
 
     /// A Table for one watch event. Only the first includes the column definitions.
-    pub fn table_event(&self, tree: &Tree, first: bool) -> Bytes {
+    pub(crate) fn table_event(&self, tree: &Tree, first: bool) -> Bytes {
         let mut table = self.table_of(tree, self.columns());
         if !first {
             table["columnDefinitions"] = Tree::Null;

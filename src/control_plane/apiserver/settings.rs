@@ -51,7 +51,7 @@ impl Default for Limits {
 
 impl Settings {
     /// `host:port`, as published in discovery.
-    pub fn server_address(&self) -> String {
+    pub(crate) fn server_address(&self) -> String {
         std::net::SocketAddr::new(self.advertise_address, self.port).to_string()
     }
 }

@@ -2,11 +2,11 @@
 
 use skiff_object::tree::{Tree, json};
 
-pub const MAJOR: &str = "1";
-pub const MINOR: &str = concat!(skiff_base::kubernetes_minor!());
+pub(crate) const MAJOR: &str = "1";
+pub(crate) const MINOR: &str = concat!(skiff_base::kubernetes_minor!());
 
 /// The body of `/version`. It includes the Go-specific fields, because clients parse them.
-pub fn document() -> Tree {
+pub(crate) fn document() -> Tree {
     json!({
         "major": MAJOR,
         "minor": MINOR,

@@ -282,7 +282,7 @@ async fn open_note(config: &MemberSettings, folder: &Path, note: Vec<u8>) -> Res
 }
 
 /// Re-encrypts the shared data in etcd with the secret that replaces `old`.
-pub async fn reseal(etcd: &Etcd, old: String, new: String) -> Result<()> {
+pub(crate) async fn reseal(etcd: &Etcd, old: String, new: String) -> Result<()> {
     let note = etcd.note(SHARED).await?.context("the shared keys are missing in etcd")?;
     let sealed = Scope::blocking(move || resealed(&note, &old, &new)).await?;
     Ok(etcd.replace_note(SHARED, sealed.into()).await?)
@@ -297,7 +297,7 @@ fn resealed(note: &[u8], old: &str, new: &str) -> Result<Vec<u8>> {
 }
 
 /// Replaces the certificate authorities and keys that the servers share in etcd.
-pub async fn replace_files(etcd: &Etcd, secret: String, files: SharedFiles) -> Result<()> {
+pub(crate) async fn replace_files(etcd: &Etcd, secret: String, files: SharedFiles) -> Result<()> {
     let note = etcd.note(SHARED).await?.context("the shared keys are missing in etcd")?;
     let sealed = Scope::blocking(move || -> Result<Vec<u8>> {
         let text = sealed::open(&secret, &note)?.context("this server's token does not match the cluster in etcd")?;

@@ -68,7 +68,7 @@ impl ClusterDialer {
     }
 
     /// Whether this server can reach a node without going through a peer.
-    pub fn reaches(&self, node: &str) -> bool {
+    pub(crate) fn reaches(&self, node: &str) -> bool {
         self.is_own(node) || self.sessions.has(node)
     }
 
@@ -77,7 +77,7 @@ impl ClusterDialer {
     }
 
     /// Dials `target` on a node on behalf of a peer; `None` if this server cannot reach the node.
-    pub async fn connect_for_peer(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
+    pub(crate) async fn connect_for_peer(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
         if let Some(own) = self.own.as_ref().filter(|own| own.name == node) {
             let address = match target {
                 KUBELET => Ok(own.kubelet),

@@ -14,7 +14,7 @@ use skiff_object::view::{ConfigMap, Secret};
 use skiff_object::{Key, Timestamp};
 
 /// Deletes expired tokens.
-pub static CLEANER: Controller = Controller {
+pub(crate) static CLEANER: Controller = Controller {
     name: "token-cleaner",
     component: "token-cleaner",
     kind: Some(&SECRET),
@@ -23,7 +23,7 @@ pub static CLEANER: Controller = Controller {
 };
 
 /// Signs `cluster-info` with every signing token.
-pub static SIGNER: Controller = Controller {
+pub(crate) static SIGNER: Controller = Controller {
     name: "bootstrap-signer",
     component: "bootstrap-signer",
     kind: None,

@@ -1,41 +1,41 @@
 //! Controllers: each reconciles one kind, as a pure function of a snapshot.
 
 pub mod addons;
-pub mod attributes;
+mod attributes;
 pub mod autoscaler;
 pub mod bootstrap;
 pub mod certificates;
-pub mod clusterrole;
-pub mod cronjob;
-pub mod daemonset;
-pub mod deployment;
-pub mod disruption;
-pub mod endpoints;
-pub mod ephemeral;
+mod clusterrole;
+mod cronjob;
+mod daemonset;
+mod deployment;
+mod disruption;
+mod endpoints;
+mod ephemeral;
 pub mod expired_access;
 pub mod gc;
 pub mod helm;
-pub mod job;
-pub mod legacy_tokens;
+mod job;
+mod legacy_tokens;
 pub mod load_balancer;
 pub mod local_path;
 pub mod namespace;
 pub mod node;
 pub mod quota;
-pub mod replicaset;
-pub mod resource_claims;
-pub mod rootca;
+mod replicaset;
+mod resource_claims;
+mod rootca;
 pub mod runtime;
-pub mod service_cidr;
-pub mod serviceaccount;
+mod service_cidr;
+mod serviceaccount;
 mod shared;
 mod stale_disruption;
-pub mod statefulset;
+mod statefulset;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]
 pub mod testing;
 pub mod tokens;
-pub mod ttl;
+mod ttl;
 pub mod volumes;
 
 use runtime::Controller;

@@ -95,7 +95,7 @@ impl Amounts {
     }
 
     /// Whether it has more of any resource.
-    pub fn exceeds(&self, other: &Self) -> bool {
+    pub(crate) fn exceeds(&self, other: &Self) -> bool {
         self.cpu_millis > other.cpu_millis
             || self.memory > other.memory
             || self.storage > other.storage
@@ -111,7 +111,7 @@ impl Amounts {
         }
     }
 
-    pub fn subtract(&mut self, other: &Self) {
+    pub(crate) fn subtract(&mut self, other: &Self) {
         self.cpu_millis -= other.cpu_millis;
         self.memory -= other.memory;
         self.storage -= other.storage;

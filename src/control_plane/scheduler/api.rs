@@ -43,7 +43,7 @@ pub enum Done {
 
 impl Context {
     /// `None` for a pod of another scheduler.
-    pub fn profile_of(&self, pod: &Pod) -> Option<&Profile> {
+    pub(crate) fn profile_of(&self, pod: &Pod) -> Option<&Profile> {
         self.config.profiles.iter().find(|profile| profile.name == scheduler_name(pod))
     }
 
@@ -86,7 +86,7 @@ impl Context {
     }
 
     /// Reports an attempt that failed for another reason than the state of the cluster.
-    pub async fn report_error(&self, pod: PodRef, message: String) -> Done {
+    pub(crate) async fn report_error(&self, pod: PodRef, message: String) -> Done {
         self.report(&pod, "SchedulerError", &message, Nomination::Keep).await;
         Done::Reported(None)
     }
@@ -121,7 +121,7 @@ impl Context {
     }
 
     /// Reports the pod as unschedulable and preempts any victims. `preemption` is `None` if the profile has none.
-    pub async fn refuse(
+    pub(crate) async fn refuse(
         &self,
         pod: PodRef,
         diagnosis: Diagnosis,

@@ -106,16 +106,16 @@ impl Cluster {
         self.topology.tally((pods, topology), &self.nodes, &self.pods, &self.snap)
     }
 
-    pub fn has_nominated(&self) -> bool {
+    pub(crate) fn has_nominated(&self) -> bool {
         !self.nominated.is_empty()
     }
 
-    pub fn nominated(&self, node: &str) -> &[PodRef] {
+    pub(crate) fn nominated(&self, node: &str) -> &[PodRef] {
         self.nominated.get(node).map_or(&[], Vec::as_slice)
     }
 
     /// Returns whether that frees the room on another node.
-    pub fn nominate(&mut self, pod: PodRef, node: &str) -> bool {
+    pub(crate) fn nominate(&mut self, pod: PodRef, node: &str) -> bool {
         let before = self.denominate(pod.uid());
         self.nominations.insert(pod.uid().into(), node.into());
         self.nominated.entry(node.into()).or_default().push(pod);
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// Returns the node for which the pod was nominated.
-    pub fn denominate(&mut self, uid: &str) -> Option<String> {
+    pub(crate) fn denominate(&mut self, uid: &str) -> Option<String> {
         let node = self.nominations.remove(uid)?;
         let pods = self.nominated.get_mut(&node)?;
         pods.retain(|pod| pod.uid() != uid);
@@ -134,7 +134,7 @@ impl Cluster {
     }
 
     /// A heartbeat only replaces the object.
-    pub fn update_node(&mut self, name: &str, object: Option<&ObjectRef>) -> Vec<ClusterEvent> {
+    pub(crate) fn update_node(&mut self, name: &str, object: Option<&ObjectRef>) -> Vec<ClusterEvent> {
         let id = self.id_of(name);
         let before = self.at(id).node.clone();
         let after = object.and_then(ObjectView::<Node>::new);
@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// Applies a pod change. A pod counts while it is bound and has not terminated.
-    pub fn update_pod(&mut self, before: Option<&ObjectRef>, after: Option<&ObjectRef>) -> Vec<ClusterEvent> {
+    pub(crate) fn update_pod(&mut self, before: Option<&ObjectRef>, after: Option<&ObjectRef>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
         let after = after.and_then(ObjectView::<Pod>::new);
         let before = before.map(|before| before.meta().uid());
@@ -210,7 +210,11 @@ impl Cluster {
         events
     }
 
-    pub fn update_service(&mut self, before: Option<&ObjectRef>, after: Option<&ObjectRef>) -> Vec<ClusterEvent> {
+    pub(crate) fn update_service(
+        &mut self,
+        before: Option<&ObjectRef>,
+        after: Option<&ObjectRef>,
+    ) -> Vec<ClusterEvent> {
         let read = |object: Option<&ObjectRef>| {
             let service = ObjectView::<Service>::new(object?)?;
             let labels = service.spec.selector.clone().filter(|labels| !labels.is_empty())?;
@@ -231,13 +235,13 @@ impl Cluster {
     }
 
     /// Call it after any change of a namespace, once `snap` has it.
-    pub fn update_namespace(&mut self) -> Vec<ClusterEvent> {
+    pub(crate) fn update_namespace(&mut self) -> Vec<ClusterEvent> {
         self.topology.forget_namespaces();
         vec![ClusterEvent::Namespaces]
     }
 
     /// Assumes the pod on the node.
-    pub fn assume(&mut self, pod: PodRef, node: &str) {
+    pub(crate) fn assume(&mut self, pod: PodRef, node: &str) {
         self.forget(pod.uid());
         let id = self.id_of(node);
         let pod = self.pods.insert(&pod, id);
@@ -254,7 +258,7 @@ impl Cluster {
         true
     }
 
-    pub fn is_placed(&self, uid: &str) -> bool {
+    pub(crate) fn is_placed(&self, uid: &str) -> bool {
         self.pods.get(uid).is_some()
     }
 

@@ -65,7 +65,7 @@ pub fn schedule(cluster: &Cluster, profile: &Profile, pod: &PodRef, cursor: &mut
 }
 
 /// The first half of [`schedule`].
-pub fn filter(cluster: &Cluster, profile: &Profile, pod: &PodRef, cursor: &mut usize) -> Feasible {
+pub(crate) fn filter(cluster: &Cluster, profile: &Profile, pod: &PodRef, cursor: &mut usize) -> Feasible {
     // `select` meets the same rejection, and reports it.
     CycleState::new(pod, cluster, profile).map(|attempt| search(&attempt, cursor)).unwrap_or_default()
 }
@@ -178,7 +178,7 @@ fn nominated_node<'a>(attempt: &CycleState<'a>) -> Option<&'a NodeInfo> {
 }
 
 /// Whether the pod fits both with and without the node's nominated pods.
-pub fn fits(attempt: &CycleState, info: &NodeInfo) -> Result<(), FilterFailure> {
+pub(crate) fn fits(attempt: &CycleState, info: &NodeInfo) -> Result<(), FilterFailure> {
     if attempt.cluster.has_nominated() {
         let comes_first = |other: &&PodRef| other.priority >= attempt.pod.priority && other.uid() != attempt.pod.uid();
         let mut promised = attempt.cluster.nominated(&info.name).iter().filter(comes_first).peekable();
@@ -242,7 +242,7 @@ impl Diagnosis {
 }
 
 /// `2 Insufficient cpu, 1 Too many pods`. `more` is a further reason with its count.
-pub fn histogram<'r>(reasons: impl Iterator<Item = &'r Cow<'static, str>>, more: (&'r str, usize)) -> String {
+pub(crate) fn histogram<'r>(reasons: impl Iterator<Item = &'r Cow<'static, str>>, more: (&'r str, usize)) -> String {
     let mut counts: BTreeMap<&str, usize> = [more].into_iter().filter(|(_, count)| *count > 0).collect();
     reasons.for_each(|reason| *counts.entry(reason).or_default() += 1);
     let mut parts: Vec<String> = counts.iter().map(|(reason, count)| format!("{count} {reason}")).collect();

@@ -80,16 +80,16 @@ impl Extenders {
         Self(all)
     }
 
-    pub fn are_interested_in(&self, pod: &PodRef) -> bool {
+    pub(crate) fn are_interested_in(&self, pod: &PodRef) -> bool {
         self.0.iter().any(|extender| extender.is_interested_in(pod))
     }
 
-    pub fn binder(&self, pod: &PodRef) -> Option<&Extender> {
+    pub(crate) fn binder(&self, pod: &PodRef) -> Option<&Extender> {
         self.with(pod, |config| &config.bind_verb).pop()
     }
 
     /// Filters and scores the nodes that have passed the plugins.
-    pub async fn review(&self, pod: &PodRef, mut nodes: Nodes) -> Result<Feasible, ExtenderError> {
+    pub(crate) async fn review(&self, pod: &PodRef, mut nodes: Nodes) -> Result<Feasible, ExtenderError> {
         let mut refused = HashMap::new();
         for extender in self.with(pod, |config| &config.filter_verb) {
             if nodes.is_empty() {
@@ -120,7 +120,7 @@ impl Extenders {
     }
 
     /// Lets extenders remove candidates and choose other victims among the `residents` of their nodes.
-    pub async fn preempt(
+    pub(crate) async fn preempt(
         &self,
         pod: &PodRef,
         mut candidates: Vec<Preemption>,

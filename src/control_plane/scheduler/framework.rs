@@ -56,12 +56,12 @@ pub struct Refusal {
 
 impl Refusal {
     /// A rejection that preemption cannot resolve.
-    pub fn unresolvable(reason: &'static str) -> Self {
+    pub(crate) fn unresolvable(reason: &'static str) -> Self {
         Self { reasons: vec![reason.into()], resolvable: false }
     }
 
     /// A rejection that preemption might resolve.
-    pub fn resolvable(reason: &'static str) -> Self {
+    pub(crate) fn resolvable(reason: &'static str) -> Self {
         Self { reasons: vec![reason.into()], resolvable: true }
     }
 }

@@ -55,7 +55,7 @@ impl PodInfo {
     }
 
     /// A copy that shares an equal shape, and does not pin the view.
-    pub fn with_shape(&self, shape: Arc<Shape>) -> PodRef {
+    pub(crate) fn with_shape(&self, shape: Arc<Shape>) -> PodRef {
         Arc::new(Self { pod: self.pod.unread(), shape, claims: self.claims.clone() })
     }
 
@@ -102,13 +102,13 @@ impl Shape {
         Self { priority: pod.priority(), requests: stated, assumed, ports: ports.collect(), iscsi, terms }
     }
 
-    pub fn terms_of(&self, role: Role) -> impl Iterator<Item = &Arc<Term>> {
+    pub(crate) fn terms_of(&self, role: Role) -> impl Iterator<Item = &Arc<Term>> {
         self.terms.iter().filter(move |term| term.role == role)
     }
 }
 
 impl HostPort {
-    pub fn clashes(&self, other: &Self) -> bool {
+    pub(crate) fn clashes(&self, other: &Self) -> bool {
         let any = |ip: &str| ip == "0.0.0.0" || ip == "::";
         self.port == other.port
             && self.protocol == other.protocol
@@ -141,7 +141,7 @@ impl NodeInfo {
         Self { id, name: name.into(), ..Self::default() }
     }
 
-    pub fn set_node(&mut self, node: ObjectView<Node>) {
+    pub(crate) fn set_node(&mut self, node: ObjectView<Node>) {
         if self.node.as_ref().is_none_or(|old| old.status.allocatable != node.status.allocatable) {
             self.allocatable = Amounts::of(&node.status.allocatable);
             let pods_max = node.status.allocatable.get("pods").and_then(|text| Quantity::parse(text).ok());
@@ -173,12 +173,12 @@ impl NodeInfo {
     }
 
     /// Adds a pod to a copy of a node, so that spreading and affinity count it too.
-    pub fn imagine_with(&mut self, pod: &PodRef) {
+    pub(crate) fn imagine_with(&mut self, pod: &PodRef) {
         self.add(pod.clone());
         self.imagine(pod, 1);
     }
 
-    pub fn imagine_without(&mut self, pod: &PodRef) {
+    pub(crate) fn imagine_without(&mut self, pod: &PodRef) {
         self.remove(pod);
         self.imagine(pod, -1);
     }
@@ -190,7 +190,7 @@ impl NodeInfo {
         }
     }
 
-    pub fn has_port_clash(&self, ports: &[HostPort]) -> bool {
+    pub(crate) fn has_port_clash(&self, ports: &[HostPort]) -> bool {
         self.port_users > 0
             && self.pods.iter().flat_map(|pod| &pod.ports).any(|used| ports.iter().any(|port| port.clashes(used)))
     }

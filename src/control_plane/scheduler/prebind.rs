@@ -66,13 +66,13 @@ impl Binding {
         }
     }
 
-    pub fn takes(&self, volume: &Key) -> bool {
+    pub(crate) fn takes(&self, volume: &Key) -> bool {
         matches!(self, Self::Take(_, taken) if taken.key() == volume)
     }
 }
 
 impl AssumedVolumes {
-    pub fn assume(&mut self, bindings: &[Binding], node: &str) {
+    pub(crate) fn assume(&mut self, bindings: &[Binding], node: &str) {
         for binding in bindings {
             let decision = match binding {
                 Binding::Take(_, volume) => {
@@ -98,7 +98,7 @@ impl AssumedVolumes {
         self.by_claim.get(claim)
     }
 
-    pub fn is_taken(&self, volume: &Key) -> bool {
+    pub(crate) fn is_taken(&self, volume: &Key) -> bool {
         self.taken.contains(volume)
     }
 }

@@ -41,7 +41,7 @@ pub enum NoPreemption {
 
 /// What a failed attempt does to the pod's nominated node, on which it keeps room from pods of up to its priority.
 #[derive(Clone, Copy)]
-pub enum Nomination<'a> {
+pub(crate) enum Nomination<'a> {
     Keep,
     Set(&'a str),
     /// The room is gone. Pods that kept their nominations would block each other for ever.

@@ -42,7 +42,7 @@ pub enum Role {
 }
 
 impl PodSelector {
-    pub fn within(namespace: &str, labels: Option<LabelSelector>) -> Self {
+    pub(crate) fn within(namespace: &str, labels: Option<LabelSelector>) -> Self {
         Self { namespaces: vec![namespace.to_owned()], namespace_selector: None, labels }
     }
 
@@ -58,7 +58,7 @@ impl PodSelector {
     }
 
     /// Label keys with the values of which a matching pod has one.
-    pub fn required_labels(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
+    pub(crate) fn required_labels(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
         self.labels.iter().flat_map(|selector| {
             let equal = selector.match_labels.iter().map(|(key, value)| (key, vec![value]));
             let sets = selector.match_expressions.iter().filter(|it| it.operator == "In");

@@ -73,7 +73,7 @@ impl Candidate {
     }
 
     /// One attempt. Returns whether it holds the lease afterwards.
-    pub async fn acquire_or_renew(&mut self, home: &ServerHandle) -> bool {
+    pub(crate) async fn acquire_or_renew(&mut self, home: &ServerHandle) -> bool {
         // A holder first tries the revision that it knows.
         if self.is_holder() && self.claim(home).await {
             return true;

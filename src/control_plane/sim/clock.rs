@@ -19,7 +19,7 @@ impl SimClock {
         Arc::new(Self { started: Instant::now(), off_ms: AtomicI64::new(0) })
     }
 
-    pub fn jump(&self, by_ms: i64) {
+    pub(crate) fn jump(&self, by_ms: i64) {
         self.off_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 }

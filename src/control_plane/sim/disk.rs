@@ -278,7 +278,7 @@ impl SimDisk {
     }
 
     /// Cuts the power after this number of operations.
-    pub fn cut_soon(&self, operations: u64) {
+    pub(crate) fn cut_soon(&self, operations: u64) {
         self.0.lock().cut_after = Some(operations);
     }
 
@@ -291,7 +291,7 @@ impl SimDisk {
     }
 
     /// Flips a bit in a random file whose path contains `part`, or overwrites a database. Returns the file.
-    pub fn corrupt(&self, part: &str) -> Option<PathBuf> {
+    pub(crate) fn corrupt(&self, part: &str) -> Option<PathBuf> {
         let inner = self.0.lock();
         let paths: Vec<&PathBuf> = inner.damageable(part).map(|(path, _)| path).collect();
         let path = (*inner.rng.pick(&paths)?).clone();
@@ -311,7 +311,7 @@ impl SimDisk {
 
     /// Flips a bit in the middle of every file whose path contains `part`, and overwrites databases. Returns their
     /// number.
-    pub fn corrupt_all(&self, part: &str) -> usize {
+    pub(crate) fn corrupt_all(&self, part: &str) -> usize {
         let inner = self.0.lock();
         let ruined = inner.damageable(part).map(|(path, file)| {
             let mut data = file.lock();

@@ -82,19 +82,19 @@ impl SimNet {
         self.0.lock().homes.retain(|_, home| home.place != place);
     }
 
-    pub fn home(&self, id: u64) -> Option<ServerHandle> {
+    pub(crate) fn home(&self, id: u64) -> Option<ServerHandle> {
         self.0.lock().homes.get(&id).cloned()
     }
 
-    pub fn set_conditions(&self, conditions: LinkConditions) {
+    pub(crate) fn set_conditions(&self, conditions: LinkConditions) {
         self.0.lock().conditions = conditions;
     }
 
-    pub fn block(&self, from: usize, to: usize) {
+    pub(crate) fn block(&self, from: usize, to: usize) {
         self.0.lock().blocked.insert((from, to));
     }
 
-    pub fn unblock_all(&self) {
+    pub(crate) fn unblock_all(&self) {
         self.0.lock().blocked.clear();
     }
 

@@ -71,7 +71,7 @@ impl Record {
         self.lock().faults.push(Fault(what));
     }
 
-    pub fn is_faulty(&self) -> bool {
+    pub(crate) fn is_faulty(&self) -> bool {
         !self.lock().faults.is_empty()
     }
 
@@ -83,7 +83,7 @@ impl Record {
         inner.sessions.len() - 1
     }
 
-    pub fn item(&self, session: usize, item: Item) {
+    pub(crate) fn item(&self, session: usize, item: Item) {
         let now = self.now();
         let of = match &item {
             Item::Event(observed) => observed.revision,
@@ -99,7 +99,7 @@ impl Record {
     }
 
     /// The revision up to which the watcher's last session has received everything.
-    pub fn last_bookmark(&self, watcher: usize) -> Option<u64> {
+    pub(crate) fn last_bookmark(&self, watcher: usize) -> Option<u64> {
         let inner = self.lock();
         inner.sessions.iter().rev().find(|session| session.watcher == watcher).map(Session::end)
     }
@@ -148,7 +148,7 @@ impl Record {
         }
     }
 
-    pub fn observed(&self, event: &Event) -> ObservedEvent {
+    pub(crate) fn observed(&self, event: &Event) -> ObservedEvent {
         let (value, before) = match event.kind() {
             EventKind::Put { object, previous } => {
                 (Some(self.seen(object).value), previous.map_or(0, |previous| previous.revision().0))

@@ -14,7 +14,7 @@ impl SimRng {
     }
 
     /// An independent sequence, so that one part of a simulation does not influence the others.
-    pub fn fork(&self) -> Self {
+    pub(crate) fn fork(&self) -> Self {
         Self::of(self.number())
     }
 
@@ -26,11 +26,11 @@ impl SimRng {
         self.number() % sides.max(1)
     }
 
-    pub fn within(&self, range: Range<u64>) -> u64 {
+    pub(crate) fn within(&self, range: Range<u64>) -> u64 {
         range.start + self.below(range.end - range.start)
     }
 
-    pub fn percent(&self, chance: u64) -> bool {
+    pub(crate) fn percent(&self, chance: u64) -> bool {
         self.below(100) < chance
     }
 

@@ -126,7 +126,7 @@ impl Server {
 
     /// Corrupts both copies of the state. Unless the log is complete, the server rejoins under a new member ID; then
     /// the old one is returned.
-    pub async fn lose_state(&mut self, net: &SimNet, record: &Record) -> Result<Option<u64>, StartError> {
+    pub(crate) async fn lose_state(&mut self, net: &SimNet, record: &Record) -> Result<Option<u64>, StartError> {
         let id = self.id;
         self.crash(false, net, record).await;
         for part in ["snapshots/", "checkpoint"] {
@@ -174,7 +174,7 @@ impl Server {
         self.process.iter().for_each(|process| process.gate.shut());
     }
 
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.process.iter().for_each(|process| process.gate.open());
     }
 }

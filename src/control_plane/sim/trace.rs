@@ -37,7 +37,7 @@ impl Trace {
     }
 
     /// Simulated time in milliseconds.
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -50,7 +50,7 @@ impl Trace {
     }
 
     /// Records an event that is too frequent to be kept as text.
-    pub fn numbers<const N: usize>(&self, numbers: [u64; N]) {
+    pub(crate) fn numbers<const N: usize>(&self, numbers: [u64; N]) {
         // Threads outside of the simulation have no simulated clock; no time passes while they run.
         let now = match tokio::runtime::Handle::try_current() {
             Ok(_) => self.now_ms(),

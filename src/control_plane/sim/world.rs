@@ -54,7 +54,7 @@ impl World {
     }
 
     /// Creates a cluster of one of these sizes.
-    pub async fn found_among(sizes: &[usize], root: &Path, rng: SimRng, record: Record) -> Self {
+    pub(crate) async fn found_among(sizes: &[usize], root: &Path, rng: SimRng, record: Record) -> Self {
         let limits = (
             LogLimits { bytes: rng.below(16_384), entries: rng.within(20..200) as usize },
             RingLimits { events: rng.within(10..200) as usize, ..RingLimits::default() },
@@ -85,7 +85,7 @@ impl World {
         world
     }
 
-    pub fn is_single(&self) -> bool {
+    pub(crate) fn is_single(&self) -> bool {
         self.servers.len() == 1
     }
 
@@ -179,7 +179,7 @@ impl World {
     }
 
     /// Injects faults for this long.
-    pub async fn inject_faults(&mut self, long: Duration) {
+    pub(crate) async fn inject_faults(&mut self, long: Duration) {
         let end = Instant::now() + long;
         while Instant::now() < end && !self.record.is_faulty() {
             self.inject_fault().await;

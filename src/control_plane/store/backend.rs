@@ -80,7 +80,7 @@ impl Backend {
     }
 
     /// Requests a leadership transfer; the role shows the result.
-    pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn transfer_leadership(&self) -> Result<(), ProposeError> {
         match self {
             Self::Raft(raft) => raft.transfer_leadership().await,
             Self::Etcd(etcd) => Box::pin(etcd.transfer_leadership()).await,

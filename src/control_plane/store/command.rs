@@ -13,9 +13,9 @@ pub const OBJECT_BYTES_MAX: usize = 1_572_864;
 /// backend.
 pub const COMMAND_WRITES_MAX: usize = 120;
 /// Maximum size of a command: a few objects of maximum size.
-pub const COMMAND_BYTES_MAX: usize = 4 * OBJECT_BYTES_MAX;
+pub(crate) const COMMAND_BYTES_MAX: usize = 4 * OBJECT_BYTES_MAX;
 /// Maximum length of a key: resource, namespace and name at their limits.
-pub const KEY_BYTES_MAX: usize = 1_024;
+pub(crate) const KEY_BYTES_MAX: usize = 1_024;
 
 /// Writes that are applied atomically at one revision.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -116,7 +116,7 @@ impl DataDir {
 
     /// Moves the remaining files aside and waits to be added under a new member ID, because the other servers have the
     /// data that was lost here. Under the old ID this server may have sent votes and acknowledgements that it has lost.
-    pub fn rejoin_as_new_member(&mut self, rand: &dyn Rand, disk: &dyn Disk) -> Result<(), DataDirError> {
+    pub(crate) fn rejoin_as_new_member(&mut self, rand: &dyn Rand, disk: &dyn Disk) -> Result<(), DataDirError> {
         let replaces = self.replaces.unwrap_or(self.member); // a previous attempt may have crashed
         write_number(&self.path, "replaces", replaces)?;
         write_number(&self.path, "joined", 1)?;
@@ -127,7 +127,7 @@ impl DataDir {
     }
 
     /// Moves the log and both copies of the state aside.
-    pub fn quarantine(&self, disk: &dyn Disk) -> Result<(), DataDirError> {
+    pub(crate) fn quarantine(&self, disk: &dyn Disk) -> Result<(), DataDirError> {
         for part in [self.checkpoint(), self.snapshots(), self.log()] {
             if part.exists() {
                 quarantine(disk, &part).map_err(|source| cannot("move aside", &part, source))?;
@@ -140,7 +140,7 @@ impl DataDir {
     }
 
     /// The cluster has added the new member ID and has sent the state.
-    pub fn finish_rejoining(&mut self) {
+    pub(crate) fn finish_rejoining(&mut self) {
         if self.replaces.take().is_none() {
             return;
         }
@@ -152,7 +152,7 @@ impl DataDir {
     }
 
     /// Puts back the files that [`Self::rejoin_as_new_member`] has moved aside. Call it only if no state has arrived.
-    pub fn take_back_quarantined(&self, disk: &dyn Disk) -> Result<(), DataDirError> {
+    pub(crate) fn take_back_quarantined(&self, disk: &dyn Disk) -> Result<(), DataDirError> {
         for part in [self.log(), self.snapshots(), self.checkpoint()] {
             if aside(&part).exists() {
                 let moved = remove_all(&part).and_then(|()| disk.move_away(&aside(&part), &part));
@@ -163,13 +163,13 @@ impl DataDir {
     }
 
     /// No cluster has sent the state, so the files that were moved aside stay.
-    pub fn stop_rejoining(&mut self) -> Result<(), DataDirError> {
+    pub(crate) fn stop_rejoining(&mut self) -> Result<(), DataDirError> {
         self.replaces = None;
         remove_if_exists(&self.path.join("replaces")).map_err(file_error)
     }
 
     /// Records whether only one copy of the state is on this disk.
-    pub fn set_single(&self, single: bool) -> Result<(), DataDirError> {
+    pub(crate) fn set_single(&self, single: bool) -> Result<(), DataDirError> {
         if single {
             return write_number(&self.path, SINGLE, 1);
         }
@@ -181,12 +181,12 @@ impl DataDir {
     }
 
     /// Marks the directory: from now on it may contain encrypted data.
-    pub fn seals(&self) -> Result<(), DataDirError> {
+    pub(crate) fn seals(&self) -> Result<(), DataDirError> {
         write_number(&self.path, "version", VERSION)
     }
 
     /// Gives this server a new member ID.
-    pub fn rename_member(&mut self, rand: &dyn Rand) -> Result<(), DataDirError> {
+    pub(crate) fn rename_member(&mut self, rand: &dyn Rand) -> Result<(), DataDirError> {
         let member = rand.next_u64().max(1);
         write_number(&self.path, "member", member)?;
         self.member = member;
@@ -206,7 +206,7 @@ impl DataDir {
         self.path.join("snapshots")
     }
 
-    pub fn checkpoint(&self) -> PathBuf {
+    pub(crate) fn checkpoint(&self) -> PathBuf {
         self.path.join("checkpoint")
     }
 }

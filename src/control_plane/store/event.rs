@@ -68,7 +68,7 @@ impl Event {
         self.previous.as_ref()
     }
 
-    pub fn is_delete(&self) -> bool {
+    pub(crate) fn is_delete(&self) -> bool {
         self.object.is_none()
     }
 

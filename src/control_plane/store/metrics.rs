@@ -39,7 +39,7 @@ pub struct ExponentialHistogram {
 }
 
 impl ExponentialHistogram {
-    pub const BUCKETS: usize = 14;
+    pub(crate) const BUCKETS: usize = 14;
 
     fn add(&self, value: u64) {
         let bucket = (u64::BITS - value.saturating_sub(1).leading_zeros()) as usize;
@@ -48,7 +48,7 @@ impl ExponentialHistogram {
     }
 
     /// Each bucket's upper bound with the cumulative count; the last bucket has no bound.
-    pub fn cumulative(&self) -> impl Iterator<Item = (Option<u64>, u64)> + '_ {
+    pub(crate) fn cumulative(&self) -> impl Iterator<Item = (Option<u64>, u64)> + '_ {
         let bounds = (0..Self::BUCKETS).map(|power| Some(1 << power)).chain([None]);
         let sums = self.counts.iter().scan(0, |sum, count| {
             *sum += count.get();

@@ -131,7 +131,7 @@ impl Queues {
         }
     }
 
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
@@ -185,7 +185,7 @@ impl Events {
     }
 
     /// Whether so many agents watch that the server cannot decompress the history for each of them.
-    pub fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.is_for_agents && self.watchers > TURN_LEN
     }
 
@@ -200,7 +200,7 @@ impl Events {
     }
 
     /// Notes that a watcher has come, read on or left, and drops the held events that all watchers have read.
-    pub fn move_reader(&mut self, from: Option<u64>, to: Option<u64>) {
+    pub(crate) fn move_reader(&mut self, from: Option<u64>, to: Option<u64>) {
         let Some(Holding { readers, .. }) = self.holding.as_mut().filter(|_| from != to) else { return };
         if let Some(from) = from
             && let Some(count) = readers.get_mut(&from)

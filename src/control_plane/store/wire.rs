@@ -71,11 +71,11 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    pub fn byte(&mut self) -> Result<u8, WireError> {
+    pub(crate) fn byte(&mut self) -> Result<u8, WireError> {
         Ok(self.take(1)?[0])
     }
 
-    pub fn u64(&mut self) -> Result<u64, WireError> {
+    pub(crate) fn u64(&mut self) -> Result<u64, WireError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         Err(self.value(value))
     }
 
-    pub fn u32(&mut self) -> Result<u32, WireError> {
+    pub(crate) fn u32(&mut self) -> Result<u32, WireError> {
         let value = self.u64()?;
         u32::try_from(value).map_err(|_| self.value(value))
     }

@@ -149,7 +149,6 @@ impl Cri {
         port_forward(runtime.port_forward, PortForwardRequest { pod_sandbox_id: &str, port: Vec<i32> })
             -> String = |answer: PortForwardResponse| answer.url;
         runtime_config(runtime.runtime_config, RuntimeConfigRequest { }) -> RuntimeConfigResponse = |answer| answer;
-        update_runtime(runtime.update_runtime_config, UpdateRuntimeConfigRequest { runtime_config: RuntimeConfig }) -> () = done;
         remove_image(images.remove_image, RemoveImageRequest { image: ImageSpec }) -> () = done;
         image_filesystems(images.image_fs_info, ImageFsInfoRequest { }) -> ImageFsInfoResponse = |answer| answer;
     }

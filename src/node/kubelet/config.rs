@@ -101,17 +101,17 @@ impl Config {
         Paths { cni_conf: "/etc/cni/net.d".into(), cni_bin: "/opt/cni/bin".into(), ..paths }
     }
 
-    pub fn runtime_socket(&self) -> PathBuf {
+    pub(crate) fn runtime_socket(&self) -> PathBuf {
         self.runtime_endpoint.clone().unwrap_or_else(|| self.paths().containerd_socket())
     }
 
     /// The node's addresses at present.
-    pub fn node_ips(&self) -> Vec<IpAddr> {
+    pub(crate) fn node_ips(&self) -> Vec<IpAddr> {
         self.node_ips.borrow().clone()
     }
 
     /// The cgroup driver of a containerd that this process starts.
-    pub fn own_cgroup_driver(&self) -> skiff_runtime::cgroup_driver::CgroupDriver {
+    pub(crate) fn own_cgroup_driver(&self) -> skiff_runtime::cgroup_driver::CgroupDriver {
         self.cgroup_driver.unwrap_or_else(skiff_runtime::cgroup_driver::CgroupDriver::preferred)
     }
 }

@@ -67,7 +67,7 @@ impl Context {
     }
 
     /// Node fields for the downward API of a pod with these IPs.
-    pub fn on_node(&self, pod_ips: &[String]) -> OnNode {
+    pub(crate) fn on_node(&self, pod_ips: &[String]) -> OnNode {
         OnNode { pod_ips: pod_ips.to_vec(), host_ips: self.config.node_ips(), allocatable: self.allocatable.clone() }
     }
 

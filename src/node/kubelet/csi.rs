@@ -7,7 +7,7 @@ use crate::plugins::{PluginInfo, RegisterError};
 use skiff_cri::plugin::{Connection, Empty};
 use skiff_volumes::csi::{Registered, TIMEOUT, add};
 
-pub async fn register(ctx: &Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
+pub(crate) async fn register(ctx: &Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
     let is_supported = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
     if !plugin.supported_versions.iter().any(is_supported) {
         return Err(RegisterError::Version(plugin.supported_versions.clone(), "1.x"));

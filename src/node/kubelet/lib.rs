@@ -20,14 +20,14 @@ pub mod node;
 mod permissions;
 pub mod plugins;
 pub mod pods;
-pub mod probes;
+mod probes;
 pub mod server;
 pub mod settings;
 pub mod shutdown;
 pub mod static_pods;
 #[cfg(test)]
 mod testing;
-pub mod usage;
+mod usage;
 mod volume_jobs;
 pub mod volumes;
 

@@ -74,13 +74,13 @@ pub struct Timed {
 /// Prometheus' default buckets.
 const USUAL_BOUNDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-pub static PROBE_TIMES: Timed = Timed {
+pub(crate) static PROBE_TIMES: Timed = Timed {
     name: "prober_probe_duration_seconds",
     help: "Duration in seconds for a probe response.",
     labels: &["probe_type", "container", "pod", "namespace"],
     bounds: USUAL_BOUNDS,
 };
-pub static PULL_TIMES: Timed = Timed {
+pub(crate) static PULL_TIMES: Timed = Timed {
     name: "kubelet_image_pull_duration_seconds",
     help: "Duration in seconds to pull an image.",
     labels: &["image_size_in_bytes"],

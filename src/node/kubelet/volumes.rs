@@ -6,7 +6,7 @@ use crate::context::Context;
 use skiff_volumes::{VolumeError, blocking, mounts, remove};
 
 /// Removes all volumes and the directory of a pod.
-pub async fn tear_down(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+pub(crate) async fn tear_down(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     unmount(ctx, uid).await?;
     blocking(&ctx.paths.pod(uid), mounts::remove_all).await
 }

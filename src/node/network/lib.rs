@@ -65,7 +65,7 @@ impl PodNetwork {
     }
 
     /// Sets the MTU of the bridge and of new pods.
-    pub async fn set_mtu(&mut self, mtu: u32) -> Result<(), SetUpError> {
+    pub(crate) async fn set_mtu(&mut self, mtu: u32) -> Result<(), SetUpError> {
         let config = &self.config;
         let network = self.cni(mtu);
         host::set_up(&network, &config.cluster_dns, &config.service_cidrs).await?;

@@ -18,13 +18,13 @@ impl Collection {
     }
 
     /// The query parameters with which a list leaves out what is here.
-    pub fn summary(&self) -> [(String, String); 2] {
+    pub(crate) fn summary(&self) -> [(String, String); 2] {
         let digest = digest(self.objects.values().map(|object| fingerprint(object)));
         [(SINCE.into(), self.revision.to_string()), (DIGEST.into(), digest.to_string())]
     }
 
     /// `None` if `list` refers to an object that is not here, as after a restore.
-    pub fn updated(&self, list: List) -> Option<Self> {
+    pub(crate) fn updated(&self, list: List) -> Option<Self> {
         let mut objects = match &list.unchanged {
             None => Vec::new(),
             Some(Unchanged::All) => self.objects.values().cloned().collect(),
@@ -40,7 +40,7 @@ impl Collection {
         Some(Self::of(list.revision, objects))
     }
 
-    pub fn to_list(&self) -> List {
+    pub(crate) fn to_list(&self) -> List {
         List { items: self.objects.values().cloned().collect(), revision: self.revision, ..List::default() }
     }
 }

@@ -75,7 +75,7 @@ impl Copy {
         })
     }
 
-    pub fn is_of_own_pods(&self, name: &str) -> bool {
+    pub(crate) fn is_of_own_pods(&self, name: &str) -> bool {
         name == self.own_pods
     }
 
@@ -92,7 +92,7 @@ impl Copy {
     }
 
     /// The objects that pods need to start again, and of which the copy knows nothing.
-    pub fn missing(&self) -> Vec<Key> {
+    pub(crate) fn missing(&self) -> Vec<Key> {
         let content = self.lock();
         let pods = content.collections.get(&self.own_pods).into_iter().flat_map(|pods| pods.objects.values());
         let pods = pods.filter(|pod| !pod.meta().is_deleting() && !pod.view::<Pod>().is_terminal());
@@ -101,7 +101,7 @@ impl Copy {
     }
 
     /// Waits for a change of the node's pods.
-    pub async fn needs_changed(&self) {
+    pub(crate) async fn needs_changed(&self) {
         self.needs_changed.notified().await;
     }
 
@@ -114,7 +114,7 @@ impl Copy {
         self.replace_within(name, new, WRITE_DELAY);
     }
 
-    pub fn replace_token(&self, name: &str, new: Collection) {
+    pub(crate) fn replace_token(&self, name: &str, new: Collection) {
         let is_renewal = self.lock().collections.contains_key(name);
         self.replace_within(name, new, if is_renewal { LONG_WRITE_DELAY } else { WRITE_DELAY });
     }
@@ -192,7 +192,7 @@ impl Copy {
     }
 
     /// Returns when all changes are durable, or the file is gone.
-    pub async fn save(&self) {
+    pub(crate) async fn save(&self) {
         let Some(journal) = self.journal.clone() else { return self.lock().forget_unsaved() };
         let mut journal = journal.lock_owned().await;
         let Some((records, is_whole)) = self.lock().take_unsaved(journal.needs_rewrite()) else { return };

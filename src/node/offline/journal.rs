@@ -62,7 +62,7 @@ struct OpenFile {
 }
 
 impl Record {
-    pub fn removal(name: &str) -> Self {
+    pub(crate) fn removal(name: &str) -> Self {
         Self { name: name.to_owned(), revision: None, put: Vec::new(), removed: Vec::new() }
     }
 

@@ -26,22 +26,22 @@ impl Link {
         Self { is_down: watch::Sender::new(is_down), outages: AtomicU64::new(0), suspected: Notify::new() }
     }
 
-    pub fn is_down(&self) -> bool {
+    pub(crate) fn is_down(&self) -> bool {
         *self.is_down.borrow()
     }
 
     /// How many have ended.
-    pub fn outages(&self) -> u64 {
+    pub(crate) fn outages(&self) -> u64 {
         self.outages.load(Ordering::Relaxed)
     }
 
-    pub async fn until_up(&self) {
+    pub(crate) async fn until_up(&self) {
         // `self` has the sender.
         let _ = self.is_down.subscribe().wait_for(|is_down| !is_down).await;
     }
 
     /// One failed request proves nothing: its cause may be a webhook.
-    pub fn observe(&self, status: &Status) {
+    pub(crate) fn observe(&self, status: &Status) {
         if is_outage(status) {
             self.suspected.notify_one();
         }

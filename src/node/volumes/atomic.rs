@@ -32,12 +32,8 @@ pub struct File {
 /// Updates `dir` to contain exactly `files`. Returns whether something changed.
 ///
 /// Containers with capabilities can remount the volume writable, so no symbolic links in the volume are followed.
-pub fn write(dir: &Path, files: &[File], group: Option<u32>, now: Timestamp) -> io::Result<bool> {
-    write_around(dir, files, &[], group, now)
-}
-
-/// [`write`], with directories on which containers mount other volumes. The runtime cannot create them in a read-only one.
-pub(super) fn write_around(
+/// Containers mount other volumes on `mount_points`. The runtime cannot create those directories in a read-only volume.
+pub(super) fn write(
     dir: &Path,
     files: &[File],
     mount_points: &[PathBuf],
@@ -251,9 +247,9 @@ mod tests {
     fn a_set_replaces_the_one_before_and_equal_sets_are_not_written() {
         let dir = tempfile::tempdir().unwrap();
         let at = Timestamp::from_secs;
-        assert!(write(dir.path(), &[file("a", "1"), file("b/c", "2")], None, at(1)).unwrap());
-        assert!(!write(dir.path(), &[file("a", "1"), file("b/c", "2")], None, at(2)).unwrap());
-        assert!(write(dir.path(), &[file("a", "3")], None, at(3)).unwrap());
+        assert!(write(dir.path(), &[file("a", "1"), file("b/c", "2")], &[], None, at(1)).unwrap());
+        assert!(!write(dir.path(), &[file("a", "1"), file("b/c", "2")], &[], None, at(2)).unwrap());
+        assert!(write(dir.path(), &[file("a", "3")], &[], None, at(3)).unwrap());
         assert_eq!(fs::read_to_string(dir.path().join("a")).unwrap(), "3");
         assert!(fs::symlink_metadata(dir.path().join("b")).is_err());
         let hidden = fs::read_dir(dir.path()).unwrap().flatten().count();
@@ -266,7 +262,7 @@ mod tests {
         fs::write(outside.path().join("a"), "host").unwrap();
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
-        write(dir.path(), &[file("a", "1"), file("b/c", "2")], None, Timestamp::from_secs(1)).unwrap();
+        write(dir.path(), &[file("a", "1"), file("b/c", "2")], &[], None, Timestamp::from_secs(1)).unwrap();
         // The next update removes the link's target.
         fs::remove_file(at(DATA)).unwrap();
         symlink(outside.path(), at(DATA)).unwrap();
@@ -276,26 +272,26 @@ mod tests {
         symlink(outside.path().join("a"), at("a")).unwrap();
         fs::remove_file(at("b")).unwrap();
         fs::create_dir(at("b")).unwrap();
-        assert!(write(dir.path(), &[file("a", "1"), file("b/c", "2")], None, Timestamp::from_secs(2)).unwrap());
+        assert!(write(dir.path(), &[file("a", "1"), file("b/c", "2")], &[], None, Timestamp::from_secs(2)).unwrap());
         assert_eq!(fs::read_to_string(at("a")).unwrap(), "1");
         assert_eq!(fs::read_to_string(at("b/c")).unwrap(), "2");
         assert_eq!(fs::read_to_string(outside.path().join("a")).unwrap(), "host");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4, "..data, its directory, a and b");
-        assert!(!write(dir.path(), &[file("a", "1"), file("b/c", "2")], None, Timestamp::from_secs(3)).unwrap());
+        assert!(!write(dir.path(), &[file("a", "1"), file("b/c", "2")], &[], None, Timestamp::from_secs(3)).unwrap());
     }
 
     #[test]
     fn paths_cannot_leave_the_volume() {
         let dir = tempfile::tempdir().unwrap();
         for path in ["../x", "/etc/x", "a/../../x", "", DATA] {
-            assert!(write(dir.path(), &[file(path, "")], None, Timestamp::from_secs(1)).is_err(), "{path}");
+            assert!(write(dir.path(), &[file(path, "")], &[], None, Timestamp::from_secs(1)).is_err(), "{path}");
         }
     }
 
     #[test]
     fn an_update_that_fails_or_is_cut_off_leaves_nothing_behind() {
         let dir = tempfile::tempdir().unwrap();
-        let update = |files: &[File], secs| write(dir.path(), files, None, Timestamp::from_secs(secs));
+        let update = |files: &[File], secs| write(dir.path(), files, &[], None, Timestamp::from_secs(secs));
         let entries = || fs::read_dir(dir.path()).unwrap().count();
         update(&[file("a", "1")], 1).unwrap();
 
@@ -313,7 +309,7 @@ mod tests {
     fn mount_points_are_created_and_outlast_updates() {
         let dir = tempfile::tempdir().unwrap();
         let points = ["conf.d/more", "key"].map(PathBuf::from);
-        let update = |files: &[File], secs| write_around(dir.path(), files, &points, None, Timestamp::from_secs(secs));
+        let update = |files: &[File], secs| write(dir.path(), files, &points, None, Timestamp::from_secs(secs));
         let inode = || fs::metadata(dir.path().join("conf.d/more")).unwrap().ino();
 
         update(&[file("key", "1")], 1).unwrap();
@@ -330,7 +326,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let points = ["conf.d/a", "conf.d/more"].map(PathBuf::from);
-        let update = |files: &[File], secs| write_around(dir.path(), files, &points, None, Timestamp::from_secs(secs));
+        let update = |files: &[File], secs| write(dir.path(), files, &points, None, Timestamp::from_secs(secs));
 
         update(&[file("conf.d/a", "1"), file("conf.d/b/c", "2")], 1).unwrap();
         let first = at("conf.d/more").metadata().unwrap().ino();

@@ -114,7 +114,7 @@ impl Attributes {
     }
 
     /// Equal for two files if one is an exact copy of the other.
-    pub fn comparable(&self) -> Vec<u8> {
+    pub(crate) fn comparable(&self) -> Vec<u8> {
         let extended = self.extended.iter().filter(|it| !it.is_host_label()).cloned().collect();
         Self { accessed_seconds: 0, accessed_nanos: 0, extended, ..*self }.encode_to_vec()
     }

@@ -77,17 +77,9 @@ pub enum Progress {
 
 impl Copies {
     /// Starts the copy or asks for its end. Blocks. The parent of `path` must exist.
-    pub fn advance(self: &Arc<Self>, source: &Path, path: &Path) -> io::Result<Progress> {
-        self.advance_on(None, source, path)
-    }
-
-    /// With `state`, the kubelet's directory, old directories give way to the copy, and what it lacks is saved.
-    pub(super) fn advance_on(
-        self: &Arc<Self>,
-        state: Option<&Path>,
-        source: &Path,
-        path: &Path,
-    ) -> io::Result<Progress> {
+    ///
+    /// Old directories give way to the copy. What it lacks is saved in `state`, the kubelet's directory.
+    pub(super) fn advance(self: &Arc<Self>, state: &Path, source: &Path, path: &Path) -> io::Result<Progress> {
         let target = VolumeDir::at(path)?;
         if target.exists()? {
             // The process that renamed it may not have got to this.
@@ -106,8 +98,8 @@ impl Copies {
             let copies = self.clone();
             let source = source.to_owned();
             let path = path.to_owned();
-            let state = state.map(Path::to_owned);
-            drop(Scope::blocking(move || copies.run(state.as_deref(), &source, &path)));
+            let state = state.to_owned();
+            drop(Scope::blocking(move || copies.run(&state, &source, &path)));
         }
 
         let is_running = |jobs: &mut HashMap<PathBuf, Job>| jobs.get(path).is_some_and(|job| job.result.is_none());
@@ -119,9 +111,7 @@ impl Copies {
         jobs.remove(path);
         drop(jobs);
         let Draft { dir, copied: Copied { has_reflinks, omissions } } = result?;
-        if let Some(state) = state {
-            omissions.save(state, path)?;
-        }
+        omissions.save(state, path)?;
         target.commit(&dir)?;
         Ok(Progress::Done { has_reflinks })
     }
@@ -159,7 +149,7 @@ impl Copies {
         self.lock().get(path).and_then(|job| job.asked_at).is_some_and(|at| at.elapsed() < ABANDONED_AFTER)
     }
 
-    fn run(&self, state: Option<&Path>, source: &Path, path: &Path) {
+    fn run(&self, state: &Path, source: &Path, path: &Path) {
         let chore = Chore::begin(Kind::Copy, path);
         let result = self.copy(state, source, path, &chore);
         if result.is_err() {
@@ -173,7 +163,7 @@ impl Copies {
         self.changed.notify_all();
     }
 
-    fn copy(&self, state: Option<&Path>, source: &Path, path: &Path, chore: &Chore) -> io::Result<Draft> {
+    fn copy(&self, state: &Path, source: &Path, path: &Path, chore: &Chore) -> io::Result<Draft> {
         if path.starts_with(source) {
             return Err(io::Error::other("the copy would be inside its source: change the pathPattern"));
         }
@@ -186,7 +176,7 @@ impl Copies {
                 return Err(io::Error::other("the copy was cancelled"));
             }
             check_not_stopped(chore)?;
-            state.map_or_else(|| check_room(&draft, bytes), |state| make_room(state, &draft, bytes))
+            make_room(state, &draft, bytes)
         };
         // The draft is new, so it has the present time of the file system's clock.
         let settled_before = settle(&from, draft.as_file().metadata()?.ctime())?;
@@ -262,7 +252,8 @@ mod tests {
     }
 
     fn finish(copies: &Arc<Copies>, source: &Path, path: &Path) -> io::Result<()> {
-        while copies.advance(source, path)? == Progress::Running {}
+        let state = tempfile::tempdir()?;
+        while copies.advance(state.path(), source, path)? == Progress::Running {}
         Ok(())
     }
 

@@ -56,18 +56,6 @@ pub fn copy_tree(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) ->
     Ok(copier.copied)
 }
 
-/// Like [`copy_tree`], for a copy that need not survive a power cut. Returns whether all files are reflinks.
-pub fn copy_tree_unsynced(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<bool> {
-    let mut copier = Copier::new(to, go_on);
-    copier.dir(from, to, Path::new(""))?;
-
-    let Copied { has_reflinks, omissions } = copier.copied;
-    if !omissions.is_empty() {
-        tracing::warn!(lacks = omissions.text(), "the copy of a volume is not exact");
-    }
-    Ok(has_reflinks)
-}
-
 /// Creates a pipe, a socket or a device, which nobody may use until it has its attributes.
 pub(crate) fn create_node(dir: &Dir, name: impl AsRef<Path>, kind: FileType, device: u64) -> io::Result<()> {
     Ok(mknodat(CWD, dir.at(name)?, kind, Mode::empty(), device)?)

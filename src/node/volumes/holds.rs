@@ -158,7 +158,7 @@ impl Held {
     }
 
     /// Goes back to `to` if the last step is `from`.
-    pub async fn retract(&mut self, from: Progress, to: Progress) -> Result<(), VolumeError> {
+    pub(crate) async fn retract(&mut self, from: Progress, to: Progress) -> Result<(), VolumeError> {
         if self.hold.progress != from {
             return Ok(());
         }
@@ -166,12 +166,12 @@ impl Held {
         self.save().await
     }
 
-    pub async fn set_unpublished(&mut self) -> Result<(), VolumeError> {
+    pub(crate) async fn set_unpublished(&mut self) -> Result<(), VolumeError> {
         self.hold.progress = if self.hold.is_staged { Progress::Staged } else { Progress::Claimed };
         self.save().await
     }
 
-    pub async fn set_capacity(&mut self, capacity: &str) -> Result<(), VolumeError> {
+    pub(crate) async fn set_capacity(&mut self, capacity: &str) -> Result<(), VolumeError> {
         self.hold.capacity = Some(capacity.to_owned());
         self.save().await
     }
@@ -202,12 +202,12 @@ impl Held {
         Ok(others)
     }
 
-    pub async fn is_staged_for_others(&self) -> Result<bool, VolumeError> {
+    pub(crate) async fn is_staged_for_others(&self) -> Result<bool, VolumeError> {
         Ok(!self.sharers().await?.is_empty())
     }
 
     /// Unlike [`Self::is_staged_for_others`], this is false after a reboot.
-    pub async fn is_mounted_for_others(&self) -> Result<bool, VolumeError> {
+    pub(crate) async fn is_mounted_for_others(&self) -> Result<bool, VolumeError> {
         self.any_sharer(Hold::is_mounted).await
     }
 

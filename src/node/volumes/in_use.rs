@@ -25,7 +25,7 @@ static NOT_REPORTED: Fault = Fault::warning(
 .after_secs(60);
 
 /// Reports the volume as in use, and then waits until it is attached. In this order, it cannot be on its way out.
-pub async fn acquire(ctx: &Context, held: &mut Held, id: &AttachableId) -> Result<(), VolumeError> {
+pub(crate) async fn acquire(ctx: &Context, held: &mut Held, id: &AttachableId) -> Result<(), VolumeError> {
     held.hold.in_use = Some(id.to_string());
     held.save().await?;
     ctx.volumes_changed.notify_one();

@@ -9,7 +9,7 @@ pub mod backup;
 pub mod claims;
 mod compare;
 pub mod context;
-pub mod copies;
+mod copies;
 mod copy;
 pub mod csi;
 mod deletions;
@@ -29,7 +29,7 @@ pub mod old_directories;
 mod omissions;
 pub mod operations;
 mod ownership;
-pub mod payload;
+mod payload;
 pub mod persistent;
 pub mod provision;
 mod quota;
@@ -232,7 +232,7 @@ async fn one(
         let _alone = lock;
         close_pods(&pods).map_err(|error| error.into_parts().2)?;
         empty_dir::make(dir, medium, group)?;
-        files.map_or(Ok(false), |files| atomic::write_around(dir, &files, &mount_points, group, now))
+        files.map_or(Ok(false), |files| atomic::write(dir, &files, &mount_points, group, now))
     };
     blocking(&dir, set_up).await?;
     Ok(MountedVolume { read_only: volume.shows_api_data(), may_relabel: true, ..MountedVolume::at(dir) })
@@ -262,7 +262,7 @@ fn close_pods(pods: &Path) -> Result<(), FileError> {
     restricted_dir(pods, 0o700)
 }
 
-pub fn fs_group(pod: &NodePod) -> Option<u32> {
+fn fs_group(pod: &NodePod) -> Option<u32> {
     pod.spec.security_context.fs_group.and_then(|group| u32::try_from(group).ok())
 }
 

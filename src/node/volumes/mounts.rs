@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use nix::errno::Errno;
-pub use nix::mount::MsFlags as Flags;
+pub(crate) use nix::mount::MsFlags as Flags;
 use nix::mount::{MntFlags, mount, umount2};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
@@ -161,7 +161,7 @@ fn outermost(points: &[PathBuf]) -> Vec<&Path> {
 }
 
 /// Writes the data of a file system and unmounts it. Fails while it is in use.
-pub fn unmount_now(dir: &Path) -> io::Result<()> {
+pub(crate) fn unmount_now(dir: &Path) -> io::Result<()> {
     if is_mounted(dir)? {
         // A container that has mounted the kubelet's directory may keep a copy of the mount. After an I/O error there is
         // nothing left to save.

@@ -63,7 +63,7 @@ async fn by_type(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<Mounte
 }
 
 /// Tells an add-on that looks for the CNI directories or containerd's socket in the wrong place where they are.
-pub async fn warn_of_unused_path(ctx: &Context, pod: &NodePod, path: &Path) {
+pub(crate) async fn warn_of_unused_path(ctx: &Context, pod: &NodePod, path: &Path) {
     let Some(own) = usual_paths::counterpart(path, &ctx.paths) else { return };
     let message = format!("this node does not use the hostPath {}: mount {} instead", path.display(), own.display());
 
@@ -75,7 +75,7 @@ pub async fn warn_of_unused_path(ctx: &Context, pod: &NodePod, path: &Path) {
 }
 
 /// On a thread, since the path may be on a dead mount.
-pub async fn checked_host_path(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
+pub(crate) async fn checked_host_path(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
     let path = path.to_owned();
     let kind = kind.to_owned();
     Ok(Scope::blocking(move || host_path::check(&path, &kind).map(|()| path)).await?)
@@ -153,7 +153,7 @@ pub async fn leave_directories(ctx: &Context, uid: &str) -> Result<(), VolumeErr
 }
 
 /// Undoes what the pod's records say. One driver that hangs does not keep the volumes of others.
-pub async fn release_all(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+pub(crate) async fn release_all(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     let holds = blocking(&ctx.paths.pod(uid), holds::of_pod).await?;
     join_all(holds.into_iter().map(|(file, hold)| release(ctx, uid, file, hold))).await.into_iter().collect()
 }

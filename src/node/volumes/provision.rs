@@ -60,7 +60,7 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
             create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path), request)?;
 
             operations::begin(state, marked).map_err(failed)?;
-            match copies.advance_on(Some(state), request.source.as_ref(), marked).map_err(failed)? {
+            match copies.advance(state, request.source.as_ref(), marked).map_err(failed)? {
                 Progress::Running => return Ok(in_progress),
                 Progress::Done { has_reflinks } => done.has_reflinks = has_reflinks,
             }

@@ -88,7 +88,7 @@ fn updates_and_removals_leave_the_host_alone() {
         let file = atomic::File { path: "changing/0".into(), content: "new".into(), mode: 0o644, owner_uid: None };
         // They may fail, and are then tried again.
         if round % 10 == 0 {
-            let _ = atomic::write(volume, &[file], None, Timestamp::from_secs(round.try_into().unwrap()));
+            let _ = atomic::write(volume, &[file], &[], None, Timestamp::from_secs(round.try_into().unwrap()));
         }
         for name in ["changing", "other"] {
             let _ = Dir::open(volume).unwrap().remove(name);

@@ -65,7 +65,7 @@ impl Tokens {
 }
 
 /// Requests a token that is bound to the pod. Returns the status of the TokenRequest.
-pub async fn issue(
+pub(crate) async fn issue(
     ctx: &Context,
     pod: &NodePod,
     audience: &str,

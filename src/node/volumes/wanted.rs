@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::ownership::{self, Owner};
+use super::ownership::Owner;
 use super::{MountedVolume, VolumeError, blocking, fs_group};
 use crate::context::Context;
 use crate::remote::pin;
@@ -19,7 +19,7 @@ use skiff_pod::spec::volume::{CsiSource, IscsiSource, NfsSource, SecretRef};
 use skiff_pod::spec::{NodePod, Volume};
 
 /// In the pod's directory. Backup tools find raw block volumes here.
-pub const DEVICES_DIR: &str = "volumeDevices";
+pub(crate) const DEVICES_DIR: &str = "volumeDevices";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
@@ -69,7 +69,7 @@ impl Wanted {
         Some(Self::inline(&volume.name, source, read_only))
     }
 
-    pub fn inline(name: &str, source: Source, read_only: bool) -> Self {
+    pub(crate) fn inline(name: &str, source: Source, read_only: bool) -> Self {
         Self {
             name: name.to_owned(),
             claim: None,
@@ -83,7 +83,7 @@ impl Wanted {
         }
     }
 
-    pub fn mounted_at(&self, path: PathBuf) -> MountedVolume {
+    pub(crate) fn mounted_at(&self, path: PathBuf) -> MountedVolume {
         // Others than pods use these files, and would lose their access.
         let is_foreign = matches!(self.source, Source::HostPath { .. } | Source::Nfs(_));
         MountedVolume {
@@ -102,14 +102,8 @@ impl Wanted {
         Some(Owner { group, only_on_root_mismatch: policy == Some("OnRootMismatch") })
     }
 
-    /// Takes no lock, so it is not for a volume with a hold.
-    pub async fn give_to_group(&self, pod: &NodePod, dir: &Path) -> Result<(), VolumeError> {
-        let Some(owner) = self.owner(pod) else { return Ok(()) };
-        blocking(dir, move |dir| ownership::give_at(dir, owner)).await
-    }
-
     /// Links the device of a raw block volume into the pod's directory, and pins it.
-    pub async fn link_device(
+    pub(crate) async fn link_device(
         &self,
         ctx: &Context,
         pod: &NodePod,
@@ -186,8 +180,8 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn only_a_writable_volume_is_given_to_the_fs_group() {
+    #[test]
+    fn only_a_writable_volume_is_given_to_the_fs_group() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
@@ -198,7 +192,9 @@ mod tests {
 
         for (read_only, mode) in [(true, 0o600), (false, 0o660)] {
             let wanted = Wanted::inline("v", Source::Csi(CsiSource::default()), read_only);
-            wanted.give_to_group(&pod, dir.path()).await.unwrap();
+            if let Some(owner) = wanted.owner(&pod) {
+                crate::ownership::give_at(dir.path(), owner).unwrap();
+            }
             assert_eq!(file.metadata().unwrap().mode() & 0o777, mode);
         }
     }

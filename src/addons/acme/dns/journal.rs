@@ -29,12 +29,12 @@ impl Entry {
         Some(Self { record, added_at: words.next()?.parse().ok()?, retry_at: words.next()?.parse().ok()? })
     }
 
-    pub fn is_due(&self, now: u64) -> bool {
+    pub(crate) fn is_due(&self, now: u64) -> bool {
         self.retry_at <= now
     }
 
     /// The text that makes it due again later. `None` to give up.
-    pub fn after_failure(&self, now: u64) -> Option<String> {
+    pub(crate) fn after_failure(&self, now: u64) -> Option<String> {
         (now.saturating_sub(self.added_at) < GIVE_UP_SECS).then(|| text(&self.record, self.added_at, now + RETRY_SECS))
     }
 }

@@ -181,12 +181,12 @@ impl Response {
             && (metadata.authoritative || metadata.recursion_available)
     }
 
-    pub fn is_authoritative(&self) -> bool {
+    pub(crate) fn is_authoritative(&self) -> bool {
         self.message.metadata.authoritative
     }
 
     /// The target of the CNAME record at `name`.
-    pub fn alias(&self, name: &Name) -> Option<Name> {
+    pub(crate) fn alias(&self, name: &Name) -> Option<Name> {
         self.message.answers.iter().find_map(|record| match &record.data {
             RData::CNAME(target) if record.name == *name => Some(target.0.to_lowercase()),
             _ => None,
@@ -204,7 +204,7 @@ impl Response {
         Some(soa.name.to_lowercase())
     }
 
-    pub fn name_servers(&self) -> Vec<String> {
+    pub(crate) fn name_servers(&self) -> Vec<String> {
         let hosts = self.message.answers.iter().filter_map(|record| match &record.data {
             RData::NS(host) => Some(host.0.to_ascii()),
             _ => None,
@@ -212,7 +212,7 @@ impl Response {
         hosts.collect()
     }
 
-    pub fn has_text(&self, value: &str) -> bool {
+    pub(crate) fn has_text(&self, value: &str) -> bool {
         self.message.answers.iter().any(|record| match &record.data {
             RData::TXT(text) => text.txt_data.iter().flat_map(|part| part.iter().copied()).eq(value.bytes()),
             _ => false,

@@ -101,7 +101,7 @@ impl DnsProvider {
     ///
     /// Returns when the zones' servers have them, or after two minutes of waiting: this machine may see another zone than
     /// the certificate authority does. [`Self::withdraw`] has to follow, also after a failure.
-    pub async fn present(&self, client: &Client, challenges: &[(String, String)]) -> Result<(), DnsError> {
+    pub(crate) async fn present(&self, client: &Client, challenges: &[(String, String)]) -> Result<(), DnsError> {
         if challenges.is_empty() {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl DnsProvider {
     }
 
     /// Removes what an earlier leader has left, or what could not be removed. No order may be running.
-    pub async fn clean_up(&self, client: &Client) {
+    pub(crate) async fn clean_up(&self, client: &Client) {
         let now = unix_secs();
         self.remove(client, &|entry| entry.is_due(now)).await;
     }

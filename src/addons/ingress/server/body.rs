@@ -68,13 +68,13 @@ impl Timeouts {
     }
 
     /// Streams a request body, whose progress extends the idle timeout.
-    pub fn upload(&mut self, body: Incoming, bytes_max: u64) -> RequestBody {
+    pub(crate) fn upload(&mut self, body: Incoming, bytes_max: u64) -> RequestBody {
         let progress = Arc::new(UploadState { bytes: AtomicU64::new(0), bytes_max, is_broken: AtomicBool::new(false) });
         Either::Right(Upload { body, progress: self.upload.insert(progress).clone() })
     }
 
     /// The client's fault, if a failure is one.
-    pub fn upload_error(&self) -> Option<ForwardError> {
+    pub(crate) fn upload_error(&self) -> Option<ForwardError> {
         let upload = self.upload.as_ref()?;
         if upload.bytes.load(Ordering::Relaxed) > upload.bytes_max {
             return Some(ForwardError::BodyTooLarge);
@@ -83,13 +83,13 @@ impl Timeouts {
     }
 
     /// The end of a wait that starts now.
-    pub fn wait_until(&self) -> Instant {
+    pub(crate) fn wait_until(&self) -> Instant {
         let idle = Instant::now() + self.idle;
         self.deadline.map_or(idle, |deadline| deadline.min(idle))
     }
 
     /// After a wait has ended: whether to wait again, because the upload made progress.
-    pub fn is_extended(&mut self) -> bool {
+    pub(crate) fn is_extended(&mut self) -> bool {
         let bytes = self.upload.as_ref().map_or(0, |upload| upload.bytes.load(Ordering::Relaxed));
         std::mem::replace(&mut self.uploaded_bytes, bytes) != bytes && !self.is_overdue()
     }

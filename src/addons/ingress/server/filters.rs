@@ -125,7 +125,7 @@ impl Effects {
     }
 
     /// Has to follow the checks, which must not take a header of a snippet for the client's credentials.
-    pub fn edit_request(&mut self, headers: &mut HeaderMap) {
+    pub(crate) fn edit_request(&mut self, headers: &mut HeaderMap) {
         for change in self.of_snippets.request.drain(..) {
             // Backends trust such a header, and many treat `_` and `-` alike.
             let (HeaderEdit::Set(name, _) | HeaderEdit::Add(name, _) | HeaderEdit::Remove(name)) = &change;
@@ -135,7 +135,7 @@ impl Effects {
         }
     }
 
-    pub fn edit_response(self, status: StatusCode, headers: &mut HeaderMap) {
+    pub(crate) fn edit_response(self, status: StatusCode, headers: &mut HeaderMap) {
         let Edits { response, success, .. } = self.of_snippets;
         let success = success.into_iter().filter(|_| status.as_u16() < 400);
         self.response_edits.into_iter().chain(response).chain(success).for_each(|change| edit(headers, change));
@@ -145,7 +145,7 @@ impl Effects {
         origin.values(head, self.sent.as_ref().unwrap_or(&head.uri))
     }
 
-    pub fn redirect(&mut self, status: StatusCode, url: String) -> StatusCode {
+    pub(crate) fn redirect(&mut self, status: StatusCode, url: String) -> StatusCode {
         let Ok(url) = url.try_into() else { return StatusCode::INTERNAL_SERVER_ERROR };
         self.response_edits.push(HeaderEdit::Set(LOCATION, url));
         status

@@ -59,7 +59,7 @@ pub enum ForwardError {
 
 impl ForwardError {
     /// The status for the client, and the reason of the event.
-    pub fn classify(&self) -> (StatusCode, &'static str) {
+    pub(crate) fn classify(&self) -> (StatusCode, &'static str) {
         match self {
             Self::NoEndpoints => (StatusCode::SERVICE_UNAVAILABLE, "NoEndpoints"),
             Self::Resolve(_) | Self::Connect(..) => (StatusCode::BAD_GATEWAY, "BackendUnreachable"),

@@ -40,7 +40,7 @@ struct Probing<'a>(&'a Watch);
 
 impl Unanswered {
     /// Remembers the endpoint if the error means that nothing came back. A refusal costs a request no time.
-    pub fn note_failure(&self, address: SocketAddr, error: &(dyn std::error::Error + 'static)) {
+    pub(crate) fn note_failure(&self, address: SocketAddr, error: &(dyn std::error::Error + 'static)) {
         let causes = std::iter::successors(Some(error), |error| error.source());
         let mut kinds = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind);
         if !kinds.any(|kind| matches!(kind, io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable)) {
@@ -54,7 +54,7 @@ impl Unanswered {
         }
     }
 
-    pub fn note_answer(&self, address: SocketAddr) {
+    pub(crate) fn note_answer(&self, address: SocketAddr) {
         self.0.lock().remove(&address);
     }
 

@@ -92,7 +92,7 @@ impl Pool {
     ///
     /// With many cores and backends, connections for each worker would overflow the pool. A pool that is half full
     /// therefore makes further endpoints shared ones.
-    pub fn reuse(&self, endpoint: &mut Endpoint) -> Option<Sender> {
+    pub(crate) fn reuse(&self, endpoint: &mut Endpoint) -> Option<Sender> {
         let idle = &mut *self.lock();
         if idle.count >= IDLE_MAX / 2 && !idle.senders.contains_key(endpoint) {
             endpoint.worker = None;

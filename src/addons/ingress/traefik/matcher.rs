@@ -76,7 +76,7 @@ impl Matcher {
         }
     }
 
-    pub fn reads_path(&self) -> bool {
+    pub(crate) fn reads_path(&self) -> bool {
         match self {
             Self::All(matchers) | Self::Any(matchers) => matchers.iter().any(Self::reads_path),
             Self::Not(matcher) => matcher.reads_path(),

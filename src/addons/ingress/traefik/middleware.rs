@@ -153,11 +153,11 @@ pub struct ErrorPages {
 
 impl Middleware {
     /// Returns whether it keeps some clients out.
-    pub fn is_guard(&self) -> bool {
+    pub(crate) fn is_guard(&self) -> bool {
         self.authenticates() || matches!(self, Self::AllowList(_))
     }
 
-    pub fn authenticates(&self) -> bool {
+    pub(crate) fn authenticates(&self) -> bool {
         matches!(self, Self::BasicAuth(_) | Self::ForwardAuth(_))
     }
 }

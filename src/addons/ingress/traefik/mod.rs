@@ -14,36 +14,37 @@ mod values;
 use skiff_client::Snapshot;
 use skiff_object::Kind;
 
-pub use installations::{CONTROLLER, INSTALLATION_KINDS, is_traefik_image, may_reveal_traefik};
+pub(crate) use installations::may_reveal_traefik;
+pub use installations::{CONTROLLER, INSTALLATION_KINDS, is_traefik_image};
 pub use state::held_routes;
 
 /// The class of k3s.
 pub const CLASS: &str = "traefik";
 /// k3s installs the chart here.
-pub const CHART_NAMESPACE: &str = "kube-system";
+pub(crate) const CHART_NAMESPACE: &str = "kube-system";
 pub static CHART: Kind = Kind::fixed("helm.cattle.io", "v1", "HelmChart", "helmcharts", true);
 pub static CHART_CONFIG: Kind = Kind::fixed("helm.cattle.io", "v1", "HelmChartConfig", "helmchartconfigs", true);
 
 const GROUP: &str = "traefik.io";
 /// The group of Traefik 2.
-pub const OLD_GROUP: &str = "traefik.containo.us";
+pub(crate) const OLD_GROUP: &str = "traefik.containo.us";
 
 /// One resource in the present group and in the old one.
-pub type Family = [Kind; 2];
+pub(crate) type Family = [Kind; 2];
 
 const fn family(kind: &'static str, plural: &'static str) -> Family {
     [Kind::fixed(GROUP, "v1alpha1", kind, plural, true), Kind::fixed(OLD_GROUP, "v1alpha1", kind, plural, true)]
 }
 
-pub static INGRESS_ROUTE: Family = family("IngressRoute", "ingressroutes");
-pub static INGRESS_ROUTE_TCP: Family = family("IngressRouteTCP", "ingressroutetcps");
-pub static INGRESS_ROUTE_UDP: Family = family("IngressRouteUDP", "ingressrouteudps");
-pub static MIDDLEWARE: Family = family("Middleware", "middlewares");
-pub static MIDDLEWARE_TCP: Family = family("MiddlewareTCP", "middlewaretcps");
-pub static SERVERS_TRANSPORT: Family = family("ServersTransport", "serverstransports");
+pub(crate) static INGRESS_ROUTE: Family = family("IngressRoute", "ingressroutes");
+pub(crate) static INGRESS_ROUTE_TCP: Family = family("IngressRouteTCP", "ingressroutetcps");
+pub(crate) static INGRESS_ROUTE_UDP: Family = family("IngressRouteUDP", "ingressrouteudps");
+pub(crate) static MIDDLEWARE: Family = family("Middleware", "middlewares");
+pub(crate) static MIDDLEWARE_TCP: Family = family("MiddlewareTCP", "middlewaretcps");
+pub(crate) static SERVERS_TRANSPORT: Family = family("ServersTransport", "serverstransports");
 static SERVERS_TRANSPORT_TCP: Family = family("ServersTransportTCP", "serverstransporttcps");
-pub static TLS_OPTION: Family = family("TLSOption", "tlsoptions");
-pub static TLS_STORE: Family = family("TLSStore", "tlsstores");
+pub(crate) static TLS_OPTION: Family = family("TLSOption", "tlsoptions");
+pub(crate) static TLS_STORE: Family = family("TLSStore", "tlsstores");
 static TRAEFIK_SERVICE: Family = family("TraefikService", "traefikservices");
 
 /// All resources are defined, also those that skiff only reports, so that a folder with one of them can be applied.
@@ -75,11 +76,11 @@ pub fn route_kinds() -> impl Iterator<Item = &'static Kind> {
     [&INGRESS_ROUTE, &INGRESS_ROUTE_TCP, &INGRESS_ROUTE_UDP].into_iter().flatten()
 }
 
-pub fn is_resource(kind: &Kind) -> bool {
+pub(crate) fn is_resource(kind: &Kind) -> bool {
     kind.group == GROUP || kind.group == OLD_GROUP
 }
 
 /// Returns whether every resource that `snap` has a definition of has been listed.
-pub fn has_listed(snap: &Snapshot) -> bool {
+pub(crate) fn has_listed(snap: &Snapshot) -> bool {
     crate::translate::has_listed(snap, &KINDS)
 }

@@ -76,7 +76,7 @@ impl State {
 
     /// Returns the state that the cluster should have, and the warnings about the chart's values. `snap` has all
     /// resources. Returns `None` while something is missing from it.
-    pub fn decide(snap: &Snapshot) -> Option<(Self, Vec<ObjectEvent>)> {
+    pub(crate) fn decide(snap: &Snapshot) -> Option<(Self, Vec<ObjectEvent>)> {
         let class = snap.object(&INGRESS_CLASS.key("", CLASS))?;
         let role = snap.object(&CLUSTER_ROLE.key("", ROLE)).filter(|_| has_listed(snap))?;
         let wishes = Wishes::read(&mut Annotations::new(&class.meta().annotations, PREFIX));
@@ -110,12 +110,12 @@ impl State {
     }
 
     /// Says why the custom resources have no effect. Returns `None` if they have, or if a real Traefik gives them one.
-    pub fn why_held(&self) -> Option<String> {
+    pub(crate) fn why_held(&self) -> Option<String> {
         let is_held = !self.serves_resources && self.real_traefik.is_none();
         is_held.then(how_to_agree)
     }
 
-    pub fn kinds_in_use(&self) -> impl Iterator<Item = &'static Kind> {
+    pub(crate) fn kinds_in_use(&self) -> impl Iterator<Item = &'static Kind> {
         KINDS.into_iter().filter(|kind| self.resources.contains(kind.resource().as_str()))
     }
 

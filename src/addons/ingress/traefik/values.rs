@@ -36,7 +36,7 @@ impl Values {
         }
     }
 
-    pub fn take_list(&mut self, key: &str) -> Option<Vec<String>> {
+    pub(crate) fn take_list(&mut self, key: &str) -> Option<Vec<String>> {
         self.0.remove(key).map(|value| value.items)
     }
 
@@ -45,18 +45,18 @@ impl Values {
     }
 
     /// Takes the value only if it is valid, so that an invalid one is reported with the rest.
-    pub fn take_parsed<T, E>(&mut self, key: &str, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
+    pub(crate) fn take_parsed<T, E>(&mut self, key: &str, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
         let parsed = parse(&self.0.get(key)?.items.join(",")).ok()?;
         self.0.remove(key);
         Some(parsed)
     }
 
     /// Returns the keys that begin with `start`, without that start.
-    pub fn keys_below<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn keys_below<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.keys().filter_map(move |key| key.strip_prefix(start))
     }
 
-    pub fn discard(&mut self, is_irrelevant: impl Fn(&str) -> bool) {
+    pub(crate) fn discard(&mut self, is_irrelevant: impl Fn(&str) -> bool) {
         self.0.retain(|key, _| !is_irrelevant(key));
     }
 

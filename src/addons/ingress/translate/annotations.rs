@@ -55,7 +55,7 @@ pub struct Options {
 
 impl Options {
     /// Whether it has snippets, or names objects of Traefik. Both are read in a pass of their own.
-    pub fn has_parts_to_read(&self) -> bool {
+    pub(crate) fn has_parts_to_read(&self) -> bool {
         self.configuration_snippet.is_some()
             || self.server_snippet.is_some()
             || !self.middlewares.is_empty()
@@ -63,7 +63,7 @@ impl Options {
     }
 
     /// Whether some clients may be kept out.
-    pub fn has_guards(&self) -> bool {
+    pub(crate) fn has_guards(&self) -> bool {
         self.auth.is_required()
             || self.entry_points == EntryPoints::WebSecure
             || self.filters.iter().any(Filter::is_guard)

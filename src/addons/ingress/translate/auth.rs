@@ -59,7 +59,7 @@ struct AuthUrl {
 }
 
 impl AuthOptions {
-    pub fn is_required(&self) -> bool {
+    pub(crate) fn is_required(&self) -> bool {
         self.is_basic || self.secret.is_some() || self.url.is_some()
     }
 

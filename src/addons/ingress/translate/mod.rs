@@ -215,7 +215,7 @@ impl Problem {
 
 impl References {
     /// Whether a change can alter the translation.
-    pub fn is_affected_by(&self, (key, change): &(Key, Change)) -> bool {
+    pub(crate) fn is_affected_by(&self, (key, change): &(Key, Change)) -> bool {
         let is_used = |name| self.services.contains(&SERVICE.key(key.namespace(), name));
         match key.resource() {
             resource if SECRET.is(resource) || CONFIG_MAP.is(resource) => self.secrets.contains(key),

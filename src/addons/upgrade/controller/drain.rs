@@ -26,7 +26,12 @@ pub struct Drain {
 
 impl Drain {
     /// The pods that have yet to leave `node`, whose drain began at `since`. Fails if one of them must not be removed.
-    pub fn remaining(&self, snap: &Snapshot, node: &str, since: Timestamp) -> Result<Vec<ObjectView<Pod>>, String> {
+    pub(crate) fn remaining(
+        &self,
+        snap: &Snapshot,
+        node: &str,
+        since: Timestamp,
+    ) -> Result<Vec<ObjectView<Pod>>, String> {
         let mut pods = snap.pods_on_node(node);
         // The replacement of a pod that tolerates the cordon may come back, again and again.
         // A time in the future is from a clock that was ahead.
@@ -41,7 +46,7 @@ impl Drain {
     }
 
     /// An eviction, which the API server refuses if it would violate a PodDisruptionBudget.
-    pub fn removal(&self, pod: &ObjectView<Pod>) -> Step {
+    pub(crate) fn removal(&self, pod: &ObjectView<Pod>) -> Step {
         let grace_period_seconds = self.grace_period.filter(|secs| *secs >= 0);
         let options = DeleteOptions { grace_period_seconds, ..DeleteOptions::of_uid(pod.uid()) };
         let (kind, key) = (POD.clone(), pod.key().clone());

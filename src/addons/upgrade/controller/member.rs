@@ -36,11 +36,11 @@ impl Member {
         self.node.name()
     }
 
-    pub fn is_server(&self) -> bool {
+    pub(crate) fn is_server(&self) -> bool {
         self.node.meta().label(SERVER_LABEL).is_some()
     }
 
-    pub fn is_available(&self) -> bool {
+    pub(crate) fn is_available(&self) -> bool {
         self.request.is_none() && self.node.is_ready()
     }
 
@@ -57,7 +57,7 @@ impl Member {
     }
 
     /// Answers a drain in place of the node. Otherwise it would go on at any hour, once the pod in its way has ended.
-    pub fn record_failed_drain(&self, error: String, plan: &mut Plan) {
+    pub(crate) fn record_failed_drain(&self, error: String, plan: &mut Plan) {
         let is_open =
             |request: &&Request| request.phase == Phase::Drain && request.response(self.node.meta()).is_none();
         if let Some(request) = self.request.as_ref().filter(is_open) {

@@ -75,7 +75,7 @@ impl Directory {
     }
 
     /// Deletes what crashes have left.
-    pub async fn sweep(&self, now_secs: i64) -> Result<(), Error> {
+    pub(crate) async fn sweep(&self, now_secs: i64) -> Result<(), Error> {
         self.at(PARTIAL, move |_, folder| {
             for entry in entries(folder)? {
                 if entry.metadata().is_ok_and(|data| now_secs - data.mtime() > PARTIAL_AGE_MAX_SECS) {
@@ -110,7 +110,7 @@ impl Directory {
         self.at(name, move |root, path| write(root, path, |file| file.write_all(&body))).await
     }
 
-    pub async fn copy_in(&self, name: &str, source: PathBuf, bytes: u64) -> Result<(), Error> {
+    pub(crate) async fn copy_in(&self, name: &str, source: PathBuf, bytes: u64) -> Result<(), Error> {
         self.check_space(bytes).await?;
         self.at(name, move |root, path| write(root, path, |file| io::copy(&mut File::open(source)?, file).map(drop)))
             .await
@@ -152,7 +152,7 @@ impl Directory {
     }
 
     /// Leaves room for what a prune writes before it deletes, and for a store on the same disk.
-    pub async fn check_space(&self, bytes: u64) -> Result<(), Error> {
+    pub(crate) async fn check_space(&self, bytes: u64) -> Result<(), Error> {
         if bytes <= SMALL_BYTES_MAX {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl Directory {
     }
 
     /// Works like [`Self::check_space`], but also leaves a hundredth of the disk for the index, which grows with the packs.
-    pub async fn check_space_for_pack(&self, bytes: u64) -> Result<(), Error> {
+    pub(crate) async fn check_space_for_pack(&self, bytes: u64) -> Result<(), Error> {
         if bytes <= SMALL_BYTES_MAX {
             return Ok(());
         }

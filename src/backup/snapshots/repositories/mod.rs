@@ -36,10 +36,10 @@ use skiff_restic::{Backend, Body};
 use skiff_volume_api::backups::RepositoryId;
 use skiff_volume_api::jobs::{Access, REPOSITORIES_PATH, TICKET_HEADER};
 
-pub use config::{Destination, InvalidRetention, Retention, VolumeBackupConfig};
+pub use config::{Destination, Retention, VolumeBackupConfig};
 pub(crate) use directory::Directory;
 pub use error::Error;
-pub use generations::Generation;
+pub(crate) use generations::Generation;
 pub use keys::{KEY_SECRET, KeyState, KeyStore, StoredKey, TOKEN_SECRET};
 pub use later_keys::{LATER_KEYS_SECRET, RotationState};
 pub use storage::Storage;
@@ -163,14 +163,6 @@ impl Repositories {
     pub async fn forget(&self, id: &RepositoryId, snapshot_ids: &[String]) -> Result<(), Error> {
         for Generation { id, .. } in self.generations(id).await? {
             self.session(&id, Rights::All).delete_where(rest::SNAPSHOTS, |name| snapshot_ids.contains(name)).await?;
-        }
-        Ok(())
-    }
-
-    /// Removes also the locks that restic does not take for stale yet. The caller has to know that nobody holds them.
-    pub async fn remove_locks(&self, id: &RepositoryId) -> Result<(), Error> {
-        for Generation { id, .. } in self.generations(id).await? {
-            self.session(&id, Rights::All).clear(rest::LOCKS).await?;
         }
         Ok(())
     }

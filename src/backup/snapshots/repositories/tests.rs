@@ -175,11 +175,6 @@ async fn a_node_changes_and_deletes_nothing_but_locks() {
         assert_eq!(status(&server, access, &path, content).await, code, "{line} {content}");
     }
 
-    let lock = format!("/locks/{}", hash("a"));
-    assert_eq!(status(&server, &read, &format!("POST {lock}"), "a").await, 200);
-    server.remove_locks(&id()).await.unwrap();
-    assert_eq!(status(&server, &read, &format!("HEAD {lock}"), "").await, 404);
-
     server.forget(&id(), &[hash("b"), "../config".into()]).await.unwrap();
     assert_eq!(server.snapshot_ids(&id()).await.unwrap(), [hash("a")]);
     server.forget(&id(), &[hash("a")]).await.unwrap();
@@ -393,7 +388,7 @@ async fn a_drill_reads_and_locks_but_changes_nothing() {
     assert_eq!(status(&drill, &read, &format!("POST {lock}"), "b").await, 200);
     assert_eq!(text(drill.serve("n1", request(&read, &format!("GET {lock}"), "")).await).await, "b");
     assert!(text(drill.serve("n1", request(&read, "GET /locks/", "")).await).await.contains(&hash("b")));
-    drill.remove_locks(&id()).await.unwrap();
+    assert_eq!(status(&drill, &read, &format!("DELETE {lock}"), "").await, 200);
     assert_eq!(status(&drill, &read, &format!("GET {lock}"), "").await, 404);
 
     assert!(drill.access("n1", &id(), Rights::Append).await.is_err());

@@ -43,7 +43,7 @@ impl Payload {
         Self::with_sha256(body, sha256(body))
     }
 
-    pub fn with_sha256(body: &[u8], sha256: String) -> Self {
+    pub(crate) fn with_sha256(body: &[u8], sha256: String) -> Self {
         Self { sha256, md5: (!body.is_empty()).then(|| BASE64_STANDARD.encode(Md5::digest(body))) }
     }
 }

@@ -70,7 +70,7 @@ impl Request {
     }
 
     /// The oldest request for the volume's claim that has neither begun nor ended.
-    pub fn next_for(snap: &Snapshot, volume: &Volume, records: &[Record]) -> Option<Self> {
+    pub(crate) fn next_for(snap: &Snapshot, volume: &Volume, records: &[Record]) -> Option<Self> {
         let claim = claim_of(snap, volume)?;
         let mut requests = Vec::new();
         for kind in [&VOLUME_MOVE, &VOLUME_RESTORE] {
@@ -88,11 +88,11 @@ impl Request {
             && records.iter().all(|record| record.request_uid != self.uid())
     }
 
-    pub fn is_handled(&self) -> bool {
+    pub(crate) fn is_handled(&self) -> bool {
         self.object.meta().annotation(HANDLED).is_some()
     }
 
-    pub fn has_flag(&self, annotation: &str) -> bool {
+    pub(crate) fn has_flag(&self, annotation: &str) -> bool {
         self.object.meta().annotation(annotation) == Some("true")
     }
 
@@ -104,7 +104,7 @@ impl Request {
         self.object.meta().uid()
     }
 
-    pub fn creation_time(&self) -> Timestamp {
+    pub(crate) fn creation_time(&self) -> Timestamp {
         self.object.meta().creation_timestamp.unwrap_or(Timestamp::UNIX_EPOCH)
     }
 }

@@ -72,7 +72,7 @@ pub enum Step {
 
 impl Step {
     /// Whether only a change of a pod, a node or another volume leads to the next step.
-    pub fn awaits_objects(&self) -> bool {
+    pub(crate) fn awaits_objects(&self) -> bool {
         matches!(self, Self::Evict(_) | Self::Delete(_) | Self::Wait(_))
     }
 }

@@ -82,12 +82,12 @@ impl Judge {
     }
 
     /// A person restores a snapshot with `version` in place of `given_up`.
-    pub fn go_back(&mut self, version: &mut Version, given_up: Version) {
+    pub(crate) fn go_back(&mut self, version: &mut Version, given_up: Version) {
         self.write(version);
         self.replacements.push((*version, given_up));
     }
 
-    pub fn has_only_rollbacks(&self) -> bool {
+    pub(crate) fn has_only_rollbacks(&self) -> bool {
         self.rollbacks > 0 && self.disturbances == 0
     }
 
@@ -105,12 +105,16 @@ impl Judge {
     }
 
     /// The site's last snapshot, unless it is damaged or gone.
-    pub fn newest_snapshot<'a>(&self, destination: &'a Destination) -> Option<&'a SnapshotFile> {
+    pub(crate) fn newest_snapshot<'a>(&self, destination: &'a Destination) -> Option<&'a SnapshotFile> {
         let (number, _) = self.snapshot?;
         destination.snapshots.iter().find(|file| file.number == number && file.damage.is_none())
     }
 
-    pub fn check_snapshot(&mut self, destination: &Destination, chosen: Option<&SnapshotFile>) -> Result<(), Fault> {
+    pub(crate) fn check_snapshot(
+        &mut self,
+        destination: &Destination,
+        chosen: Option<&SnapshotFile>,
+    ) -> Result<(), Fault> {
         let Some((number, version)) = self.snapshot else { return Ok(()) };
         self.snapshots.count(chosen.is_some());
         let Some(chosen) = chosen else { return self.check_question() };
@@ -124,7 +128,7 @@ impl Judge {
     }
 
     /// Judges the backup of a cluster that was restored from `snapshot`.
-    pub fn check_backup(
+    pub(crate) fn check_backup(
         &mut self,
         destination: &Destination,
         snapshot: &SnapshotFile,
@@ -150,7 +154,7 @@ impl Judge {
         if is_of_site && chosen.number >= floor { Ok(()) } else { Err(Fault::OlderBackup(chosen.id.clone())) }
     }
 
-    pub fn check_nothing_is_lost(&self, destination: &Destination) -> Result<(), Fault> {
+    pub(crate) fn check_nothing_is_lost(&self, destination: &Destination) -> Result<(), Fault> {
         if let Some((number, version)) = self.snapshot {
             let stands_for_it =
                 |file: &SnapshotFile| file.number >= number && self.supersedes(file.state.version, version);
@@ -166,7 +170,7 @@ impl Judge {
     }
 
     /// Judges retention after the site has run alone for many days, since the file with the number `since`.
-    pub fn check_the_past_has_expired(
+    pub(crate) fn check_the_past_has_expired(
         &mut self,
         destination: &Destination,
         site: &Disk,

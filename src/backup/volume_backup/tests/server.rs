@@ -129,7 +129,7 @@ impl Reason {
 }
 
 impl State {
-    pub fn lineage(&self) -> Lineage {
+    pub(crate) fn lineage(&self) -> Lineage {
         Lineage::at(&self.identity, Revision(self.revision))
     }
 
@@ -178,13 +178,13 @@ impl Disk {
 }
 
 impl Destination {
-    pub fn next_number(&mut self) -> u64 {
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }
 
     /// The snapshot that `skiff restore` takes, or `None` if it asks.
-    pub fn choose_snapshot(&self) -> Option<&SnapshotFile> {
+    pub(crate) fn choose_snapshot(&self) -> Option<&SnapshotFile> {
         let candidate = |file: &SnapshotFile| match file.damage {
             Some(Damage::Start) => Candidate::Unreadable { name: file.saved.name.clone(), why: String::new() },
             _ => Candidate::Unlocked(file.saved.clone()),
@@ -199,7 +199,7 @@ impl Destination {
     }
 
     /// The backup that a restore takes in a cluster with `state`, or `None` if it asks.
-    pub fn choose_backup(&self, state: &State, chooser: Chooser, now: Timestamp) -> Option<&BackupFile> {
+    pub(crate) fn choose_backup(&self, state: &State, chooser: Chooser, now: Timestamp) -> Option<&BackupFile> {
         let State { identity, records, inheritance, used, .. } = state;
         let evidence = Evidence { listing: &self.listing, records, identity, inheritance, chooser, used, now };
         let entry = CLAIM.with(|claim| evidence.default_backup(claim)).ok()??;
@@ -225,7 +225,7 @@ impl Destination {
 
 impl Server<'_> {
     /// Mirrors `Backup::look`.
-    pub fn look(&mut self) -> Survey {
+    pub(crate) fn look(&mut self) -> Survey {
         if self.destination.rules == Rules::RevisionAlone {
             return Survey::default();
         }
@@ -241,7 +241,7 @@ impl Server<'_> {
     }
 
     /// Mirrors `Backup::take_into`, with the retention that follows it.
-    pub fn save(&mut self, reason: Reason) {
+    pub(crate) fn save(&mut self, reason: Reason) {
         let survey = self.look();
         let Self { disk, destination, author, now, .. } = self;
 
@@ -319,7 +319,7 @@ impl Server<'_> {
     }
 
     /// Mirrors `Maintenance::update_objects`.
-    pub fn update_records(&mut self) {
+    pub(crate) fn update_records(&mut self) {
         let State { identity, records, .. } = &mut self.disk.state;
         let listing = &self.destination.listing;
         let records = Rc::make_mut(records);

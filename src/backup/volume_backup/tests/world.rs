@@ -159,7 +159,7 @@ impl World {
         self.run_alone()
     }
 
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let mut text = String::new();
         for (author, event, counter) in &self.log {
             text += &format!("{author:?}: {event:?} at file {counter}\n");

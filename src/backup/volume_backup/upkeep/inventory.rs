@@ -66,7 +66,7 @@ impl Survey {
         Self { has_lost_files: unseen.keys().any(|key| key & SNAPSHOT_BIT == 0), files, ..survey }
     }
 
-    pub fn has_losses(&self) -> bool {
+    pub(crate) fn has_losses(&self) -> bool {
         self.has_lost_files || !self.touched.is_empty()
     }
 

@@ -60,7 +60,7 @@ impl Choice<'_> {
     }
 
     /// The machine may still be waiting for its real address.
-    pub fn is_provisional(&self) -> bool {
+    pub(crate) fn is_provisional(&self) -> bool {
         self.basis == Basis::Guess
     }
 }

@@ -22,17 +22,17 @@ impl FieldSpec {
     }
 
     /// A field of all kinds that is created if it is missing.
-    pub fn everywhere(path: &str) -> Self {
+    pub(crate) fn everywhere(path: &str) -> Self {
         Self { gvk: Gvk::default(), path: path.into(), creates: true }
     }
 
     /// Calls `change` for each field that exists.
-    pub fn visit(&self, object: &mut Tree, change: &mut dyn FnMut(&mut Tree) -> Result<()>) -> Result<()> {
+    pub(crate) fn visit(&self, object: &mut Tree, change: &mut dyn FnMut(&mut Tree) -> Result<()>) -> Result<()> {
         self.visit_or_create(object, None, change)
     }
 
     /// Like [`Self::visit`], but a missing field starts as `initial` if the spec creates fields.
-    pub fn visit_or_create(
+    pub(crate) fn visit_or_create(
         &self,
         object: &mut Tree,
         initial: Option<&Tree>,

@@ -65,15 +65,15 @@ impl Gvk {
     }
 
     /// From the fields `group`, `version` and `kind`.
-    pub fn named_in(settings: &Tree) -> Self {
+    pub(crate) fn named_in(settings: &Tree) -> Self {
         Self { group: settings.show("group"), version: settings.show("version"), kind: settings.show("kind") }
     }
 
-    pub fn selects(&self, other: &Self) -> bool {
+    pub(crate) fn selects(&self, other: &Self) -> bool {
         self.selects_parts([&other.group, &other.version, &other.kind].map(String::as_str))
     }
 
-    pub fn selects_object(&self, object: &Tree) -> bool {
+    pub(crate) fn selects_object(&self, object: &Tree) -> bool {
         self.selects_parts([object.group(), version(object), object.kind()])
     }
 
@@ -82,7 +82,7 @@ impl Gvk {
         wanted.into_iter().zip(parts).all(|(wanted, part)| wanted.is_empty() || wanted == part)
     }
 
-    pub fn is_cluster_scoped(&self) -> bool {
+    pub(crate) fn is_cluster_scoped(&self) -> bool {
         // Of this group, kustomize knows only a version that no server has any more.
         let is_known = self.group != "flowcontrol.apiserver.k8s.io" || self.version == "v1beta1";
         let has_kind = |kinds: &str| kinds.split(' ').any(|kind| kind == self.kind);
@@ -97,7 +97,7 @@ impl Id {
         Self { gvk, namespace, name: object.name().into() }
     }
 
-    pub fn is_in(&self, namespace: &str) -> bool {
+    pub(crate) fn is_in(&self, namespace: &str) -> bool {
         self.namespace.as_deref() == Some(namespace)
     }
 }
@@ -112,12 +112,12 @@ impl Resource {
     }
 
     /// Whether the current ID or an earlier one satisfies `is_wanted`.
-    pub fn has_id(&self, is_wanted: &dyn Fn(&Id) -> bool) -> bool {
+    pub(crate) fn has_id(&self, is_wanted: &dyn Fn(&Id) -> bool) -> bool {
         self.history.ids.iter().any(is_wanted) || is_wanted(&self.id())
     }
 
     /// Lets references follow a change of the name or namespace that comes next.
-    pub fn remember_id(&mut self) {
+    pub(crate) fn remember_id(&mut self) {
         self.history.ids.push(self.id());
     }
 }

@@ -37,13 +37,13 @@ impl Root {
         Ok(Self { dir, parents, is_restricted: self.is_restricted, openapi: self.openapi.clone() })
     }
 
-    pub fn kustomization_file(&self) -> Result<&'static str> {
+    pub(crate) fn kustomization_file(&self) -> Result<&'static str> {
         let names: Vec<_> = FILE_NAMES.into_iter().filter(|name| self.dir.join(name).exists()).collect();
         ensure!(names.len() == 1, "{} must contain exactly one of {}", self.dir.display(), FILE_NAMES.join(", "));
         Ok(names[0])
     }
 
-    pub fn locate(&self, name: &str) -> Result<String> {
+    pub(crate) fn locate(&self, name: &str) -> Result<String> {
         let path = self.dir.join(name).canonicalize().with_context(|| format!("cannot open {name}"))?;
         ensure!(
             !self.is_restricted || path.starts_with(&self.dir),
@@ -62,7 +62,7 @@ impl Root {
     }
 
     /// Reads a file of settings. Like kustomize, this ignores the documents after the first.
-    pub fn read_one(&self, name: &str) -> Result<Tree> {
+    pub(crate) fn read_one(&self, name: &str) -> Result<Tree> {
         let mut documents = manifests::parse(&self.read(name)?)?.into_iter();
         let first = documents.next().unwrap_or_default();
         if documents.next().is_some() {
@@ -72,7 +72,7 @@ impl Root {
     }
 
     /// Follows the field `openapi`. Its `version` can only name the built-in schemas.
-    pub fn use_openapi(&self, field: &Tree) -> Result<()> {
+    pub(crate) fn use_openapi(&self, field: &Tree) -> Result<()> {
         let field = shape::strict_if_present(field, "path version")?;
         if field.has("path") && self.openapi.get().is_none() {
             let document = self.read_one(field.text("path"))?;
@@ -82,7 +82,7 @@ impl Root {
         Ok(())
     }
 
-    pub fn openapi(&self) -> Option<&Tree> {
+    pub(crate) fn openapi(&self) -> Option<&Tree> {
         self.openapi.get()
     }
 }

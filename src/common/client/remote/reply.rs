@@ -111,7 +111,7 @@ pub fn warning(value: &http::HeaderValue) -> Option<String> {
 }
 
 /// Decodes the events of a watch.
-pub struct Lines {
+pub(crate) struct Lines {
     resource: GroupResource,
     buffer: BytesMut,
     /// Length of the buffer's prefix that contains no line break.

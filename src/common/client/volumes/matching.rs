@@ -18,7 +18,7 @@ const ZONE_LABELS: [(&str, &str); 4] = [
 
 /// A set of access modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AccessModes(u8);
+pub(crate) struct AccessModes(u8);
 
 /// Why a volume does not satisfy a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -219,7 +219,12 @@ impl Node {
     }
 
     /// Finds the fields under the variable `root` whose path `is_known` rejects. Does not descend into them.
-    pub fn undefined_fields(&self, root: &str, is_known: &dyn Fn(&[&str]) -> bool, found: &mut Vec<(usize, String)>) {
+    pub(crate) fn undefined_fields(
+        &self,
+        root: &str,
+        is_known: &dyn Fn(&[&str]) -> bool,
+        found: &mut Vec<(usize, String)>,
+    ) {
         self.children().iter().for_each(|child| child.undefined_fields(root, is_known, found));
         if let Expr::Select { field, test, .. } = &self.expr
             && let Some([of, path @ ..]) = self.chain().as_deref()

@@ -93,7 +93,7 @@ impl<'t> Type<'t> {
     }
 
     /// The name without type parameters.
-    pub fn kind_name(&self) -> String {
+    pub(crate) fn kind_name(&self) -> String {
         let name = self.name();
         match self {
             Self::List(_) | Self::Optional(_) | Self::Map(..) => {
@@ -115,7 +115,7 @@ impl<'t> Type<'t> {
     }
 
     /// Turns `dyn` into unknown if `other`, from which it derives, is unknown.
-    pub fn unless_unknown(self, other: &Self) -> Self {
+    pub(crate) fn unless_unknown(self, other: &Self) -> Self {
         if other.is_unknown() && matches!(self, Self::Dyn) { Self::Unknown } else { self }
     }
 

@@ -23,7 +23,7 @@ pub struct Run<'a> {
 type Outcome = Result<Value, String>;
 
 impl Run<'_> {
-    pub fn eval(&mut self, node: &Node) -> Outcome {
+    pub(crate) fn eval(&mut self, node: &Node) -> Outcome {
         self.pay(own_cost(&node.expr))?;
         match &node.expr {
             Expr::Literal(value) => Ok(value.clone()),

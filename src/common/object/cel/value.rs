@@ -182,7 +182,7 @@ impl Value {
         }
     }
 
-    pub fn bool(&self) -> Option<bool> {
+    pub(crate) fn bool(&self) -> Option<bool> {
         match self {
             Self::Bool(flag) => Some(*flag),
             _ => None,
@@ -232,7 +232,7 @@ impl Value {
     }
 
     /// The cost of traversing the whole value.
-    pub fn size_cost(&self) -> u64 {
+    pub(crate) fn size_cost(&self) -> u64 {
         match self {
             Self::String(text) => text.len() as u64 / 10,
             Self::Bytes(bytes) => bytes.len() as u64 / 10,

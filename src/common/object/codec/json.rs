@@ -245,7 +245,7 @@ static IS_SPECIAL: [bool; 256] = {
 };
 
 /// Writes a string in quotes, escaping what Go's encoder escapes.
-pub fn write_string(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn write_string(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes();
     out.reserve(bytes.len() + 2);
     out.push(b'"');

@@ -5,4 +5,4 @@ pub mod protobuf;
 pub mod reader;
 pub mod yaml;
 
-pub use json::{Encoded, encode};
+pub use json::encode;

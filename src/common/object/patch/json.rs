@@ -173,7 +173,7 @@ fn check_depth(path: &[String], value_depth: usize) -> Result<(), Failure> {
 }
 
 /// A skeleton document with only the objects on the paths of a patch's operations.
-pub fn reached(patch: &Tree) -> Tree {
+pub(crate) fn reached(patch: &Tree) -> Tree {
     let mut all = Tree::Object(Map::new());
     for operation in patch.as_array().into_iter().flatten() {
         for name in ["path", "from"] {

@@ -58,7 +58,7 @@ impl Members {
         }
     }
 
-    pub fn add_class(&mut self, class: &ClassUnicode) {
+    pub(crate) fn add_class(&mut self, class: &ClassUnicode) {
         self.folded.extend(class.ranges());
     }
 

@@ -19,7 +19,7 @@ pub struct SyntaxError {
 }
 
 impl SyntaxError {
-    pub fn too_large(pattern: &str) -> Self {
+    pub(crate) fn too_large(pattern: &str) -> Self {
         Self { reason: "expression too large", part: pattern.to_owned() }
     }
 }

@@ -9,8 +9,10 @@ mod quantities;
 pub mod table;
 pub mod types;
 
-pub use decode::{DecodeError, Decoded, decode, decode_untyped, go_type, is_empty, zero};
-pub use fill::{fill, fill_zeroes, zeroes};
+pub(crate) use decode::zero;
+pub use decode::{DecodeError, Decoded, decode, decode_untyped, is_empty};
+pub(crate) use fill::zeroes;
+pub use fill::{fill, fill_zeroes};
 pub use quantities::respell_quantities;
 pub use table::builtin;
 pub use types::{

@@ -17,7 +17,7 @@ pub use convert::{Step, ToTree};
 pub use extent::Extent;
 pub use map::Map;
 pub use name::Name;
-pub use typed::{Mismatch, from_tree, to_tree};
+pub use typed::{from_tree, to_tree};
 
 /// A JSON value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -50,7 +50,7 @@ impl Tree {
         if let Self::Bool(flag) = self { Some(*flag) } else { None }
     }
 
-    pub fn as_number(&self) -> Option<&Number> {
+    pub(crate) fn as_number(&self) -> Option<&Number> {
         if let Self::Number(number) = self { Some(number) } else { None }
     }
 

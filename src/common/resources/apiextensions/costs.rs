@@ -58,7 +58,7 @@ impl SchemaContext {
         Self { count_max, uncorrelated, is_below_rules, is_untyped: self.is_untyped || (is_below_rules && !has_type) }
     }
 
-    pub fn count_max(&self, decl: &Decl) -> u64 {
+    pub(crate) fn count_max(&self, decl: &Decl) -> u64 {
         self.count_max.unwrap_or_else(|| decl.count_max())
     }
 }

@@ -1,7 +1,7 @@
 //! Resources of apiextensions.k8s.io.
 
 mod costs;
-pub mod custom_resource_definition;
+pub(crate) mod custom_resource_definition;
 mod defaults;
 mod expressions;
 mod field_path;

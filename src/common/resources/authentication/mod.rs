@@ -1,4 +1,4 @@
 //! Resources of authentication.k8s.io.
 
-pub mod self_subject_review;
-pub mod token_review;
+pub(crate) mod self_subject_review;
+pub(crate) mod token_review;

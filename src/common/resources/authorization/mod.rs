@@ -1,6 +1,6 @@
 //! Resources of authorization.k8s.io.
 
-pub mod local_subject_access_review;
-pub mod self_subject_access_review;
-pub mod self_subject_rules_review;
-pub mod subject_access_review;
+pub(crate) mod local_subject_access_review;
+pub(crate) mod self_subject_access_review;
+pub(crate) mod self_subject_rules_review;
+pub(crate) mod subject_access_review;

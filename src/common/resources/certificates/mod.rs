@@ -1,5 +1,5 @@
 //! Resources of certificates.k8s.io.
 
-pub mod certificate_signing_request;
-pub mod cluster_trust_bundle;
-pub mod pod_certificate_request;
+pub(crate) mod certificate_signing_request;
+pub(crate) mod cluster_trust_bundle;
+pub(crate) mod pod_certificate_request;

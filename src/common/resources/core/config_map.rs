@@ -51,7 +51,7 @@ impl Rules for ConfigMap {
 }
 
 /// Maximum total size of the values of a ConfigMap or Secret.
-pub const DATA_BYTES_MAX: usize = 1 << 20;
+pub(crate) const DATA_BYTES_MAX: usize = 1 << 20;
 
 pub fn check_key(key: &str, value: &Field, errors: &mut FieldErrors) {
     for message in names::is_config_map_key(key) {
@@ -60,12 +60,12 @@ pub fn check_key(key: &str, value: &Field, errors: &mut FieldErrors) {
 }
 
 /// Length of the decoded bytes of a base64 string.
-pub fn decoded_len(base64: &str) -> usize {
+pub(crate) fn decoded_len(base64: &str) -> usize {
     base64.len() / 4 * 3 - base64.bytes().rev().take_while(|c| *c == b'=').count().min(base64.len() / 4 * 3)
 }
 
 /// Validates that an immutable ConfigMap or Secret did not change.
-pub fn check_immutable(new: &Tree, old: &Tree, fields: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn check_immutable(new: &Tree, old: &Tree, fields: &[&str], errors: &mut FieldErrors) {
     const DETAIL: &str = "field is immutable when `immutable` is set";
     if old.flag("immutable") != Some(true) {
         return;

@@ -46,7 +46,7 @@ fn addresses(object: &Tree) -> String {
     if list.is_empty() { String::new() } else { some_of(list, 3) }
 }
 
-pub struct Endpoints;
+pub(crate) struct Endpoints;
 
 impl Rules for Endpoints {
     fn default(&self, new: &mut Tree) {

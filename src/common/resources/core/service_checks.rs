@@ -13,7 +13,7 @@ use skiff_object::tree::{Tree, TreePath};
 const NONE: &str = "None";
 const AFFINITY_SECONDS_MAX: i64 = 86_400;
 
-pub fn is_reachable_from_outside(service: &Tree) -> bool {
+pub(crate) fn is_reachable_from_outside(service: &Tree) -> bool {
     match service.text("spec.type") {
         "LoadBalancer" | "NodePort" => true,
         "ClusterIP" => !service.items("spec.externalIPs").is_empty(),
@@ -286,7 +286,7 @@ fn check_policies(service: &Tree, spec: &Field, errors: &mut FieldErrors) {
     spec.child("trafficDistribution").optional_one_of(errors, DISTRIBUTIONS);
 }
 
-pub fn check_host_name(host: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_host_name(host: &Field, errors: &mut FieldErrors) {
     if host.is_empty() {
         return;
     }
@@ -297,7 +297,7 @@ pub fn check_host_name(host: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates an update: allocated addresses and IP families are immutable.
-pub fn check_update(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
+pub(crate) fn check_update(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
     let external = |service: &Tree| service.text("spec.type") == "ExternalName";
     let both_headless = is_headless(new) && is_headless(old);
     if !external(new) && !external(old) {
@@ -348,7 +348,7 @@ fn check_kept(new: &Tree, old: &Tree, field: &str, errors: &mut FieldErrors) {
 }
 
 /// Drops fields that the new type of a Service does not support, unless the update changes them.
-pub fn drop_fields_of_old_type(new: &mut Tree, old: &Tree) {
+pub(crate) fn drop_fields_of_old_type(new: &mut Tree, old: &Tree) {
     let kind = |service: &Tree| service.text("spec.type").to_owned();
     let (now, before) = (kind(new), kind(old));
     let has_node_ports = |kind: &str| matches!(kind, "NodePort" | "LoadBalancer");

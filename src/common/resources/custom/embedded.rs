@@ -14,7 +14,7 @@ pub fn check(object: &Tree, schema: &Props, errors: &mut FieldErrors) {
 }
 
 /// Like [`check`], for a part of an object.
-pub fn check_at(at: &Field<'_>, schema: &Props, errors: &mut FieldErrors) {
+pub(crate) fn check_at(at: &Field<'_>, schema: &Props, errors: &mut FieldErrors) {
     if schema.embedded && at.value.is_object() {
         check_one(at, errors);
     }

@@ -4,13 +4,13 @@
 //! them apart, besides [`Resource::is_custom`].
 
 pub mod embedded;
-pub mod expressions;
+pub(crate) mod expressions;
 mod rules;
 mod schema;
 
 use std::sync::Arc;
 
-pub use rules::{CustomRules, VersionRules};
+pub use rules::CustomRules;
 pub use schema::CustomSchema;
 
 use skiff_object::gvk::join_api_version;

@@ -86,7 +86,7 @@ impl CustomSchema {
     }
 
     /// Whether the schema has CEL rules.
-    pub fn has_rules(&self) -> bool {
+    pub(crate) fn has_rules(&self) -> bool {
         self.compiled().has_rules
     }
 

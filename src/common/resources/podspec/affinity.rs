@@ -11,7 +11,7 @@ use skiff_object::tree::Tree;
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-pub fn check_affinity(affinity: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_affinity(affinity: &Field, errors: &mut FieldErrors) {
     let node = affinity.child("nodeAffinity");
     let required = node.child(REQUIRED);
     if required.exists() {
@@ -39,7 +39,7 @@ fn check_weight(weight: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates a `NodeSelector`: at least one term, and valid label values.
-pub fn check_node_selector(selector: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_node_selector(selector: &Field, errors: &mut FieldErrors) {
     let terms = selector.child("nodeSelectorTerms");
     if terms.is_empty() {
         return terms.required(errors, "must have at least one node selector term");
@@ -130,7 +130,7 @@ fn check_label_keys(term: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_tolerations(tolerations: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_tolerations(tolerations: &Field, errors: &mut FieldErrors) {
     for toleration in tolerations.items() {
         let (key, operator, value) = (toleration.child("key"), toleration.child("operator"), toleration.child("value"));
         let effect = toleration.child("effect");
@@ -166,12 +166,12 @@ pub fn check_tolerations(tolerations: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates the effect of a taint or toleration.
-pub fn check_effect(effect: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_effect(effect: &Field, errors: &mut FieldErrors) {
     const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
     effect.among(errors, EFFECTS);
 }
 
-pub fn check_spread(constraints: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_spread(constraints: &Field, errors: &mut FieldErrors) {
     let keys =
         constraints.items().map(|constraint| (constraint.text("topologyKey"), constraint.text("whenUnsatisfiable")));
     let last_positions: BTreeMap<(&str, &str), usize> = keys.zip(0..).collect();
@@ -210,7 +210,7 @@ fn check_positive(number: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates that no old toleration was changed, except for its `tolerationSeconds`.
-pub fn check_added_tolerations(new: &Field, old: &[Tree], errors: &mut FieldErrors) {
+pub(crate) fn check_added_tolerations(new: &Field, old: &[Tree], errors: &mut FieldErrors) {
     let core = |toleration: &Tree| {
         let mut core = toleration.clone();
         core.as_object_mut().map(|map| map.remove("tolerationSeconds"));

@@ -7,7 +7,7 @@ use skiff_object::tree::{Tree, TreePath, json};
 use super::affinity::check_tolerations;
 use super::each_container;
 
-pub const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 const SECCOMP_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const SECCOMP_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
@@ -70,7 +70,7 @@ fn check_seccomp(profile: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates that seccomp annotations agree with the fields that replaced them.
-pub fn check_seccomp_fields(meta: &Tree, spec: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_seccomp_fields(meta: &Tree, spec: &Field, errors: &mut FieldErrors) {
     let annotation = |key: &str| meta.get("annotations").and_then(|map| map.get(key)).and_then(Tree::as_str);
     let agree = |field: Field, annotation: Option<&str>, errors: &mut FieldErrors| {
         let Some(text) = annotation.filter(|_| field.exists()) else { return };
@@ -97,7 +97,7 @@ pub fn check_seccomp_fields(meta: &Tree, spec: &Field, errors: &mut FieldErrors)
 
 /// Like [`check_seccomp_fields`], for AppArmor in templates and new pods. A pod's container without the field
 /// gets it from the annotation.
-pub fn check_app_armor_fields(meta: &Tree, spec: &Field, is_pod: bool, errors: &mut FieldErrors) {
+pub(crate) fn check_app_armor_fields(meta: &Tree, spec: &Field, is_pod: bool, errors: &mut FieldErrors) {
     if spec.value.text("os.name") == "windows" {
         return;
     }
@@ -170,7 +170,7 @@ fn annotated(pod: &Tree) -> Vec<Annotated> {
 const PROFILE: &str = "securityContext.appArmorProfile";
 
 /// Sets the AppArmor field of a new pod's containers from the annotations.
-pub fn fill_app_armor(pod: &mut Tree) {
+pub(crate) fn fill_app_armor(pod: &mut Tree) {
     for Annotated { list, at, profile, .. } in annotated(pod) {
         let container = pod.at_mut(&format!("spec.{list}")).and_then(|list| list.get_mut(at));
         if let (Some(container), Some(profile)) = (container, profile) {
@@ -183,12 +183,12 @@ const OLD_PROFILE: &str = "deprecated since v1.30; use the \"appArmorProfile\" f
 const NO_SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 
 /// Warnings about deprecated AppArmor annotations of a new pod.
-pub fn app_armor_warnings(pod: &Tree) -> Vec<String> {
+pub(crate) fn app_armor_warnings(pod: &Tree) -> Vec<String> {
     annotated(pod).into_iter().map(|found| format!("{}: {OLD_PROFILE}", found.key)).collect()
 }
 
 /// Warns about the pod-level seccomp annotation, which has no effect.
-pub fn warn_of_seccomp(pod: &Field, warnings: &mut Vec<String>) {
+pub(crate) fn warn_of_seccomp(pod: &Field, warnings: &mut Vec<String>) {
     let annotation = pod.child("metadata.annotations").key(SECCOMP_POD);
     if annotation.exists() && !pod.has("spec.securityContext.seccompProfile") {
         warnings.push(format!("{}: {NO_SECCOMP}", annotation.path));
@@ -196,7 +196,7 @@ pub fn warn_of_seccomp(pod: &Field, warnings: &mut Vec<String>) {
 }
 
 /// Like [`warn_of_seccomp`], for a container; in templates for AppArmor too.
-pub fn warn_of_profiles(pod: &Field, container: &Field, is_pod: bool, warnings: &mut Vec<String>) {
+pub(crate) fn warn_of_profiles(pod: &Field, container: &Field, is_pod: bool, warnings: &mut Vec<String>) {
     let annotations = pod.child("metadata.annotations");
     let seccomp = annotations.key(&format!("{SECCOMP_CONTAINER}{}", container.text("name")));
     if seccomp.exists() && !container.has("securityContext.seccompProfile") {
@@ -211,7 +211,7 @@ pub fn warn_of_profiles(pod: &Field, container: &Field, is_pod: bool, warnings: 
 }
 
 /// Validates that immutable annotations of a pod did not change.
-pub fn check_update(new: &Field, old: &Tree, errors: &mut FieldErrors) {
+pub(crate) fn check_update(new: &Field, old: &Tree, errors: &mut FieldErrors) {
     let old = Field::new(old, &*new.path);
     for (key, value) in old.entries() {
         if new.key(key).value == value.value {

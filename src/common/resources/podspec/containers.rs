@@ -14,7 +14,7 @@ use super::volumes::Sources;
 use super::{env, security};
 
 /// Properties of the pod that the validation of containers needs.
-pub struct PodContext<'c, 't> {
+pub(crate) struct PodContext<'c, 't> {
     pub volumes: &'c Sources<'t>,
     pub claims: &'c BTreeSet<&'t str>,
     pub pod: Pod<'t>,
@@ -22,7 +22,7 @@ pub struct PodContext<'c, 't> {
     pub host_users: bool,
 }
 
-pub fn check_main(containers: &Field, around: &PodContext, errors: &mut FieldErrors) {
+pub(crate) fn check_main(containers: &Field, around: &PodContext, errors: &mut FieldErrors) {
     if containers.is_empty() {
         return containers.required(errors, "");
     }
@@ -39,7 +39,7 @@ pub fn check_main(containers: &Field, around: &PodContext, errors: &mut FieldErr
     check_host_ports(containers.items(), errors);
 }
 
-pub fn check_init(containers: &Field, main: &Field, around: &PodContext, errors: &mut FieldErrors) {
+pub(crate) fn check_init(containers: &Field, main: &Field, around: &PodContext, errors: &mut FieldErrors) {
     let mut seen: BTreeSet<&str> = main.items().map(|container| container.text("name")).collect();
     for (at, container) in containers.items().enumerate() {
         check_common(&container, around, errors);
@@ -72,7 +72,7 @@ pub fn check_init(containers: &Field, main: &Field, around: &PodContext, errors:
     }
 }
 
-pub fn check_ephemeral(containers: &Field, spec: &Field, around: &PodContext, errors: &mut FieldErrors) {
+pub(crate) fn check_ephemeral(containers: &Field, spec: &Field, around: &PodContext, errors: &mut FieldErrors) {
     const ALLOWED: &[&str] = &[
         "name",
         "image",
@@ -142,14 +142,14 @@ fn check_common(container: &Field, around: &PodContext, errors: &mut FieldErrors
 }
 
 /// Only for pods: upstream accepts such images in templates.
-pub fn check_image_spaces(container: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_image_spaces(container: &Field, errors: &mut FieldErrors) {
     let image = container.child("image");
     if image.str().trim() != image.str() {
         image.invalid(errors, "must not have leading or trailing whitespace");
     }
 }
 
-pub fn check_pull_policy(policy: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_pull_policy(policy: &Field, errors: &mut FieldErrors) {
     policy.one_of(errors, &["Always", "IfNotPresent", "Never"]);
 }
 

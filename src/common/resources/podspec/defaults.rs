@@ -207,7 +207,7 @@ fn round(tree: &mut Tree, path: &str) {
 }
 
 /// The default pull policy: `Always` for images without a tag or with the tag `latest`.
-pub fn pull_policy(image: &str) -> &'static str {
+pub(crate) fn pull_policy(image: &str) -> &'static str {
     let (name, digest) = image.split_once('@').map_or((image, false), |(name, _)| (name, true));
     let last = name.rsplit('/').next().unwrap_or(name);
     let tag = last.split_once(':').map(|(_, tag)| tag);

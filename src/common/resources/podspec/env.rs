@@ -44,7 +44,7 @@ const CONTAINER_RESOURCES: &[&str] = &[
 ];
 const DIVISORS: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
-pub fn check_env(env: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_env(env: &Field, errors: &mut FieldErrors) {
     for variable in env.items() {
         variable.child("name").required_format(errors, names::is_relaxed_env_var_name);
         check_value_from(&variable, errors);
@@ -103,7 +103,7 @@ fn check_file_key(key: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates an `ObjectFieldSelector` that may refer to the fields `allowed` and to any label or annotation.
-pub fn check_field(field: &Field, allowed: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn check_field(field: &Field, allowed: &[&str], errors: &mut FieldErrors) {
     let (version, path) = (field.child("apiVersion"), field.child("fieldPath"));
     for needed in [&version, &path] {
         if needed.is_empty() {
@@ -135,12 +135,12 @@ fn check_subscript(field: &Field, key: &str, errors: &mut FieldErrors) {
 }
 
 /// Splits `metadata.labels['key']` into path and key.
-pub fn subscript(path: &str) -> Option<(&str, &str)> {
+pub(crate) fn subscript(path: &str) -> Option<(&str, &str)> {
     path.strip_suffix("']")?.split_once("['")
 }
 
 /// Validates a `ResourceFieldSelector`; `containerName` is required in volumes.
-pub fn check_resource_field(field: &Field, in_volume: bool, errors: &mut FieldErrors) {
+pub(crate) fn check_resource_field(field: &Field, in_volume: bool, errors: &mut FieldErrors) {
     let resource = field.child("resource");
     let name = resource.str();
     let huge = name.starts_with("requests.hugepages-") || name.starts_with("limits.hugepages-");
@@ -172,7 +172,7 @@ fn check_divisor(resource: &str, huge: bool, divisor: &Field, errors: &mut Field
     }
 }
 
-pub fn check_env_from(list: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_env_from(list: &Field, errors: &mut FieldErrors) {
     for source in list.items() {
         source.child("prefix").format_unless_empty(errors, names::is_relaxed_env_var_name);
         let mut sources = 0;

@@ -4,13 +4,13 @@ pub mod affinity;
 pub mod annotations;
 pub mod containers;
 pub mod defaults;
-pub mod disabled;
+pub(crate) mod disabled;
 pub mod env;
-pub mod label_keys;
-pub mod overlaps;
+pub(crate) mod label_keys;
+pub(crate) mod overlaps;
 pub mod paths;
 pub mod probes;
-pub mod projected;
+pub(crate) mod projected;
 pub mod resize;
 pub mod security;
 pub mod sources;
@@ -18,7 +18,7 @@ pub mod template;
 pub mod update;
 pub mod volumes;
 pub mod warnings;
-pub mod windows;
+pub(crate) mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ use probes::Pod;
 use skiff_object::names;
 
 /// All containers in upstream's order: init, main, ephemeral.
-pub fn each_container<'t>(spec: &Field<'t>) -> impl Iterator<Item = Field<'t>> + use<'t> {
+pub(crate) fn each_container<'t>(spec: &Field<'t>) -> impl Iterator<Item = Field<'t>> + use<'t> {
     let lists = ["initContainers", "containers", "ephemeralContainers"].map(|list| spec.child(list));
     lists.into_iter().flat_map(|list| list.items().collect::<Vec<_>>())
 }

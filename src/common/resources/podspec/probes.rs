@@ -15,7 +15,7 @@ pub struct Pod<'p> {
 const PROBE_HANDLERS: &[&str] = &["exec", "httpGet", "tcpSocket", "grpc"];
 const HOOK_HANDLERS: &[&str] = &["exec", "httpGet", "tcpSocket", "sleep"];
 
-pub fn check_probes(container: &Field, pod: Pod, errors: &mut FieldErrors) {
+pub(crate) fn check_probes(container: &Field, pod: Pod, errors: &mut FieldErrors) {
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let probe = container.child(name);
         if !probe.exists() {
@@ -42,7 +42,7 @@ fn check_probe(probe: &Field, pod: Pod, errors: &mut FieldErrors) {
     probe.child("terminationGracePeriodSeconds").positive(errors);
 }
 
-pub fn check_lifecycle(lifecycle: &Field, pod: Pod, errors: &mut FieldErrors) {
+pub(crate) fn check_lifecycle(lifecycle: &Field, pod: Pod, errors: &mut FieldErrors) {
     for name in ["postStart", "preStop"] {
         let hook = lifecycle.child(name);
         if hook.exists() {
@@ -93,7 +93,7 @@ fn check_http_get(http: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates a port number or name.
-pub fn check_port(port: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_port(port: &Field, errors: &mut FieldErrors) {
     if port.value.is_string() {
         port.format(errors, names::is_port_name(port.str()));
     } else {

@@ -10,7 +10,7 @@ use skiff_object::tree::Tree;
 use super::paths::check_descending;
 use super::windows;
 
-pub fn check_pod(context: &Field, spec: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_pod(context: &Field, spec: &Field, errors: &mut FieldErrors) {
     if !context.exists() {
         return;
     }
@@ -33,7 +33,7 @@ pub fn check_pod(context: &Field, spec: &Field, errors: &mut FieldErrors) {
 }
 
 /// `host_users`: whether the pod runs in the host's user namespace.
-pub fn check_container(context: &Field, host_users: bool, errors: &mut FieldErrors) {
+pub(crate) fn check_container(context: &Field, host_users: bool, errors: &mut FieldErrors) {
     if !context.exists() {
         return;
     }

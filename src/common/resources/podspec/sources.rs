@@ -5,14 +5,14 @@ use skiff_object::field::FieldErrors;
 use skiff_object::names;
 
 /// Validates that these fields are set.
-pub fn need(source: &Field, fields: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn need(source: &Field, fields: &[&str], errors: &mut FieldErrors) {
     for field in fields {
         source.child(field).nonempty(errors, "");
     }
 }
 
 /// Validates a GCE or AWS disk; `name` is the field with its identifier.
-pub fn check_disk(source: &Field, name: &str, errors: &mut FieldErrors) {
+pub(crate) fn check_disk(source: &Field, name: &str, errors: &mut FieldErrors) {
     need(source, &[name], errors);
     let partition = source.child("partition");
     if !(0..=255).contains(&partition.int().unwrap_or(0)) {
@@ -21,7 +21,7 @@ pub fn check_disk(source: &Field, name: &str, errors: &mut FieldErrors) {
 }
 
 /// `volume` is the name of a pod's volume or of a PersistentVolume.
-pub fn check_iscsi(source: &Field, volume: &str, of_pod: bool, errors: &mut FieldErrors) {
+pub(crate) fn check_iscsi(source: &Field, volume: &str, of_pod: bool, errors: &mut FieldErrors) {
     const TOO_LONG: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if \
                             iscsi.initiatorName is specified.";
     let other_start =
@@ -85,7 +85,7 @@ fn is_qualified(rest: &str) -> bool {
     dated && is_authority && !own.is_empty() && !own.contains(|c: char| ",;*&$|".contains(c) || c.is_ascii_whitespace())
 }
 
-pub fn check_flocker(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_flocker(source: &Field, errors: &mut FieldErrors) {
     let (name, uuid) = (source.child("datasetName"), source.child("datasetUUID"));
     if name.is_empty() && uuid.is_empty() {
         source.required(errors, "one of datasetName and datasetUUID is required");
@@ -99,7 +99,7 @@ pub fn check_flocker(source: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_quobyte(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_quobyte(source: &Field, errors: &mut FieldErrors) {
     const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
     let registry = source.child("registry");
     let is_pair =
@@ -114,7 +114,7 @@ pub fn check_quobyte(source: &Field, errors: &mut FieldErrors) {
     need(source, &["volume"], errors);
 }
 
-pub fn check_fc(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_fc(source: &Field, errors: &mut FieldErrors) {
     let (names_, ids) = (source.child("targetWWNs"), source.child("wwids"));
     if names_.is_empty() && ids.is_empty() {
         names_.required(errors, "must specify either targetWWNs or wwids, but not both");
@@ -132,7 +132,7 @@ pub fn check_fc(source: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_flex(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_flex(source: &Field, errors: &mut FieldErrors) {
     need(source, &["driver"], errors);
     for (key, option) in source.child("options").entries() {
         let domain = format!(".{}", key.split('/').next().unwrap_or(key).to_lowercase());
@@ -142,7 +142,7 @@ pub fn check_flex(source: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_azure_disk(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_azure_disk(source: &Field, errors: &mut FieldErrors) {
     need(source, &["diskName", "diskURI"], errors);
     let one_of = |field: &str, supported: &[&str], errors: &mut FieldErrors| {
         source.child(field).optional_one_of(errors, supported);
@@ -163,7 +163,7 @@ pub fn check_azure_disk(source: &Field, errors: &mut FieldErrors) {
 }
 
 /// `secret` lists the required fields of `secretRef`.
-pub fn check_storage_os(source: &Field, secret: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn check_storage_os(source: &Field, secret: &[&str], errors: &mut FieldErrors) {
     let (name, namespace) = (source.child("volumeName"), source.child("volumeNamespace"));
     name.required_format(errors, names::is_dns1123_label);
     namespace.format_unless_empty(errors, names::is_dns1123_label);
@@ -173,7 +173,7 @@ pub fn check_storage_os(source: &Field, secret: &[&str], errors: &mut FieldError
 }
 
 /// Like [`check_storage_os`], for a Cinder volume.
-pub fn check_cinder(source: &Field, secret: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn check_cinder(source: &Field, secret: &[&str], errors: &mut FieldErrors) {
     need(source, &["volumeID"], errors);
     if source.has("secretRef") {
         need(&source.child("secretRef"), secret, errors);
@@ -181,7 +181,7 @@ pub fn check_cinder(source: &Field, secret: &[&str], errors: &mut FieldErrors) {
 }
 
 /// Validates the name of a CSI driver.
-pub fn check_driver_name(driver: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_driver_name(driver: &Field, errors: &mut FieldErrors) {
     if driver.is_empty() {
         return driver.required(errors, "");
     }

@@ -30,7 +30,7 @@ pub fn check(template: &Field, errors: &mut FieldErrors) {
 }
 
 /// Upstream reports errors about a template's labels and annotations without `metadata` in the path.
-pub fn check_metadata(template: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_metadata(template: &Field, errors: &mut FieldErrors) {
     let meta = template.child("metadata");
     let moved = |field: &str| Field::new(meta.child(field).value, template.path_to(field));
     check_labels(&moved("labels"), errors);
@@ -39,7 +39,7 @@ pub fn check_metadata(template: &Field, errors: &mut FieldErrors) {
 }
 
 /// Validates that the selector of a workload matches the labels of its template. A missing selector matches nothing.
-pub fn check_selected(template: &Field, selector: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_selected(template: &Field, selector: &Field, errors: &mut FieldErrors) {
     let labels = template.child("metadata.labels");
     if !selector.exists() || !selects(selector.value, labels.value) {
         labels.invalid(errors, "`selector` does not match template `labels`");
@@ -48,7 +48,7 @@ pub fn check_selected(template: &Field, selector: &Field, errors: &mut FieldErro
 
 /// Validates a required, non-empty selector; `owner` is the kind in the error message. Returns whether
 /// the selector can be parsed.
-pub fn check_selector(selector: &Field, owner: &str, errors: &mut FieldErrors) -> bool {
+pub(crate) fn check_selector(selector: &Field, owner: &str, errors: &mut FieldErrors) -> bool {
     if !selector.exists() {
         selector.required(errors, "");
         return true;
@@ -63,7 +63,7 @@ pub fn check_selector(selector: &Field, owner: &str, errors: &mut FieldErrors) -
 }
 
 /// Validates that pods of `owner` always restart and have no deadline.
-pub fn check_long_running(template: &Field, owner: &str, errors: &mut FieldErrors) {
+pub(crate) fn check_long_running(template: &Field, owner: &str, errors: &mut FieldErrors) {
     template.child("spec.restartPolicy").among(errors, &["Always"]);
     let deadline = template.child("spec.activeDeadlineSeconds");
     if deadline.exists() {

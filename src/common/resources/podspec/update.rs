@@ -92,7 +92,7 @@ fn without_mutable(new: &Field, old: &Tree) -> Tree {
     rest
 }
 
-pub fn put_back(new: &mut Tree, old: &Tree, field: &str) {
+pub(crate) fn put_back(new: &mut Tree, old: &Tree, field: &str) {
     match old.get(field) {
         Some(value) => {
             new.set(field, value.clone());

@@ -61,12 +61,12 @@ const SOURCES: &[(&str, &str, Check)] = &[
 ];
 
 /// Errors about a GCE disk call the field `persistentDisk`.
-pub fn named_disk<'t>(source: &Field<'t>) -> Field<'t> {
+pub(crate) fn named_disk<'t>(source: &Field<'t>) -> Field<'t> {
     Field::new(source.value, source.path.replace("gcePersistentDisk", "persistentDisk"))
 }
 
 /// `pod` is the pod's name, if known: the claims of ephemeral volumes are named after it.
-pub fn check_volumes<'t>(volumes: &Field<'t>, pod: &str, is_pod: bool, errors: &mut FieldErrors) -> Sources<'t> {
+pub(crate) fn check_volumes<'t>(volumes: &Field<'t>, pod: &str, is_pod: bool, errors: &mut FieldErrors) -> Sources<'t> {
     let mut valid = Sources::new();
     let ephemeral: BTreeSet<String> = volumes
         .items()
@@ -140,7 +140,7 @@ fn check_empty_dir(source: &Field, errors: &mut FieldErrors) {
     }
 }
 
-pub fn check_host_path(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_host_path(source: &Field, errors: &mut FieldErrors) {
     const TYPES: &[&str] =
         &["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
     let (path, kind) = (source.child("path"), source.child("type"));
@@ -163,13 +163,13 @@ fn check_keys(source: &Field, name: &str, errors: &mut FieldErrors) {
     source.child("items").items().for_each(|item| check_key_to_path(&item, errors));
 }
 
-pub fn check_key_to_path(item: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_key_to_path(item: &Field, errors: &mut FieldErrors) {
     need(item, &["key", "path"], errors);
     check_file(&item.child("path"), errors);
     check_mode(&item.child("mode"), errors);
 }
 
-pub fn check_nfs(source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_nfs(source: &Field, errors: &mut FieldErrors) {
     need(source, &["server", "path"], errors);
     if !source.text("path").starts_with('/') {
         source.child("path").invalid_text(errors, "must be an absolute path");
@@ -182,7 +182,7 @@ fn check_downward(source: &Field, errors: &mut FieldErrors) {
 }
 
 /// Upstream reports errors under the source, without the item's index.
-pub fn check_downward_file(file: &Field, source: &Field, errors: &mut FieldErrors) {
+pub(crate) fn check_downward_file(file: &Field, source: &Field, errors: &mut FieldErrors) {
     const FIELDS: &[&str] =
         &["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
     let moved = |field: &str| Field::new(file.child(field).value, source.path_to(field));

@@ -13,9 +13,9 @@ use skiff_object::tree::{Tree, TreePath};
 use super::{annotations, each_container, overlaps};
 
 /// Maximum number of entries that are compared with each other. Each pair can cause a warning.
-pub const COMPARED_MAX: usize = 100;
+pub(crate) const COMPARED_MAX: usize = 100;
 /// No further pairs are compared after this number of warnings, which is more than a response shows.
-pub const WARNINGS_MAX: usize = 200;
+pub(crate) const WARNINGS_MAX: usize = 200;
 
 /// Warnings about a new pod.
 pub fn of_pod(pod: &Tree) -> Vec<String> {
@@ -26,14 +26,14 @@ pub fn of_pod(pod: &Tree) -> Vec<String> {
 }
 
 /// Warnings about the template at `path`, for new objects and new generations.
-pub fn of_template(new: &Tree, old: Option<&Tree>, path: &str) -> Vec<String> {
+pub(crate) fn of_template(new: &Tree, old: Option<&Tree>, path: &str) -> Vec<String> {
     const GENERATION: &str = "metadata.generation";
     let is_same = old.is_some_and(|old| at(old, GENERATION) == at(new, GENERATION));
     if is_same { Vec::new() } else { of_spec(&Field::root(new).child(path), false) }
 }
 
 /// Like [`of_template`], and about the name of a new object, from which pod names derive.
-pub fn of_workload(new: &Tree, old: Option<&Tree>, path: &str) -> Vec<String> {
+pub(crate) fn of_workload(new: &Tree, old: Option<&Tree>, path: &str) -> Vec<String> {
     let mut warnings: Vec<String> =
         if old.is_none() { of_name(new, "Pod names and hostnames").into_iter().collect() } else { Vec::new() };
     warnings.extend(of_template(new, old, path));
@@ -96,7 +96,7 @@ fn of_spec(pod: &Field, is_pod: bool) -> Vec<String> {
 const BYTES: &[&str] = &["memory", "ephemeral-storage"];
 
 /// Warns about fractional bytes.
-pub fn fractional_bytes(place: &Field, warnings: &mut Vec<String>) {
+pub(crate) fn fractional_bytes(place: &Field, warnings: &mut Vec<String>) {
     if place.exists() && !amount(place.value).is_whole() {
         warnings.push(format!(
             "{}: fractional byte value {:?} is invalid, must be an integer",

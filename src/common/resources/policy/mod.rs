@@ -1,3 +1,3 @@
 //! Resources of policy.
 
-pub mod pod_disruption_budget;
+pub(crate) mod pod_disruption_budget;

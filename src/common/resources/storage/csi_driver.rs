@@ -42,7 +42,7 @@ fn modes(object: &Tree) -> Tree {
 
 const PREVENT: &str = "spec.preventPodSchedulingIfMissing";
 
-pub struct CSIDriver;
+pub(crate) struct CSIDriver;
 
 impl Rules for CSIDriver {
     fn default(&self, new: &mut Tree) {

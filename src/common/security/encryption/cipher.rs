@@ -60,7 +60,7 @@ impl Key {
         Self { name, form, secret: secret.into() }
     }
 
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         super::super::same_secret(&self.secret, &other.secret) && self.name == other.name
     }
 

@@ -115,7 +115,7 @@ impl Kms {
         Ok(status.key_id)
     }
 
-    pub async fn encrypt(&self, secret: &[u8]) -> Result<Wrapped, KmsError> {
+    pub(crate) async fn encrypt(&self, secret: &[u8]) -> Result<Wrapped, KmsError> {
         let request = EncryptRequest { plaintext: secret.to_vec(), uid: uid() };
         let answer: EncryptResponse = self.call("Encrypt", request).await?;
         self.check_id(&answer.key_id)?;

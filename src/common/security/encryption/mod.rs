@@ -20,10 +20,10 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{SecurityError, random_bytes};
 use cipher::{Form, Key};
 use config::{Config, Provider};
-pub use keyfile::KeyFile;
+pub(crate) use keyfile::KeyFile;
 use keyfile::{Secret, StoredKey, Wrapped};
 use kms::Kms;
-pub use kms::KmsError;
+pub(crate) use kms::KmsError;
 use rules::Rules;
 use skiff_base::seal::{Seal, SealError, SealRef};
 

@@ -65,7 +65,7 @@ impl<'a> Link<'a> {
     }
 
     /// Whether a chain with both would have a loop, as with authorities that signed each other.
-    pub fn is_same_entity(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_entity(&self, other: &Self) -> bool {
         self.certificate.subject().as_raw() == other.certificate.subject().as_raw()
             && self.certificate.public_key().raw == other.certificate.public_key().raw
             && self.names == other.names

@@ -35,7 +35,7 @@ impl Pool {
         self.len
     }
 
-    pub fn len_of(&self, source: &Source) -> usize {
+    pub(crate) fn len_of(&self, source: &Source) -> usize {
         self.sources.get(source).map_or(0, BTreeMap::len)
     }
 
@@ -44,12 +44,12 @@ impl Pool {
     }
 
     /// Of equal sources, the one with the oldest connection.
-    pub fn having_most_connections(&self) -> Option<Source> {
+    pub(crate) fn having_most_connections(&self) -> Option<Source> {
         let most = self.sources.iter().max_by_key(|(_, slots)| (slots.len(), Reverse(slots.keys().next())));
         most.map(|(source, _)| source.clone())
     }
 
-    pub fn holding_most_bytes(&self) -> Option<Source> {
+    pub(crate) fn holding_most_bytes(&self) -> Option<Source> {
         self.sources.iter().max_by_key(|(_, slots)| bytes_of(slots)).map(|(source, _)| source.clone())
     }
 
@@ -69,13 +69,13 @@ impl Pool {
         was_there
     }
 
-    pub fn close_oldest(&mut self, source: &Source) {
+    pub(crate) fn close_oldest(&mut self, source: &Source) {
         if let Some(oldest) = self.sources.get(source).and_then(|slots| slots.values().next().cloned()) {
             self.close(source, &oldest);
         }
     }
 
-    pub fn close_largest(&mut self, source: &Source, count: usize) {
+    pub(crate) fn close_largest(&mut self, source: &Source, count: usize) {
         let mut slots: Vec<Arc<Slot>> =
             self.sources.get(source).into_iter().flat_map(BTreeMap::values).cloned().collect();
         // Cached, because the sizes change meanwhile.

@@ -68,7 +68,7 @@ impl<'a> Attributes<'a> {
     }
 
     /// Whether `object` is of the resource's own kind, not of a subresource's.
-    pub fn is_own_kind(&self, object: &Tree) -> bool {
+    pub(crate) fn is_own_kind(&self, object: &Tree) -> bool {
         use skiff_object::tree::TreePath;
         object.text("kind") == self.resource.kind && self.special_kind().is_none()
     }
@@ -85,7 +85,7 @@ impl<'a> Attributes<'a> {
     }
 
     /// The object's name, as far as it is known before it is stored.
-    pub fn name_of<'n>(&self, object: Option<&'n Tree>) -> &'n str
+    pub(crate) fn name_of<'n>(&self, object: Option<&'n Tree>) -> &'n str
     where
         'a: 'n,
     {
@@ -109,7 +109,7 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    pub fn creates(&self, resource: &str) -> bool {
+    pub(crate) fn creates(&self, resource: &str) -> bool {
         self.operation == Operation::Create && self.is(resource)
     }
 
@@ -130,19 +130,19 @@ impl<'a> Attributes<'a> {
     }
 
     /// Authorizes `user` for a resource. Returns the reason for a denial, or `None` if allowed.
-    pub fn ask_resource(&self, user: &User, verb: &str, target: &Target) -> Option<String> {
+    pub(crate) fn ask_resource(&self, user: &User, verb: &str, target: &Target) -> Option<String> {
         self.authz
             .check(&AuthorizationAttributes::resource(user, verb, target.into()))
             .err()
             .map(|status| status.message)
     }
 
-    pub fn ask_path(&self, user: &User, verb: &str, path: &str) -> Option<String> {
+    pub(crate) fn ask_path(&self, user: &User, verb: &str, path: &str) -> Option<String> {
         self.authz.check(&AuthorizationAttributes::path(user, verb, path)).err().map(|status| status.message)
     }
 
     /// A 403 response for the written object.
-    pub fn forbidden(&self, object: &Tree, why: impl std::fmt::Display) -> Status {
+    pub(crate) fn forbidden(&self, object: &Tree, why: impl std::fmt::Display) -> Status {
         use skiff_object::tree::TreePath;
         let name = match (self.name, object.text("metadata.name")) {
             ("", "") if object.text("metadata.generateName").is_empty() => "Unknown",

@@ -68,7 +68,7 @@ const SELF_CONTAINED_VOLUMES: &[&str] = &[
     "vsphereVolume",
 ];
 
-pub struct NodeRestriction;
+pub(crate) struct NodeRestriction;
 
 impl Plugin for NodeRestriction {
     fn admit(&self, on: &Attributes<'_>, object: &mut Tree, _: &mut Vec<String>) -> Result<(), Status> {

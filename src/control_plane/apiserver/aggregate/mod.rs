@@ -5,7 +5,7 @@
 //! APIServices.
 
 pub mod controller;
-pub mod discovery;
+pub(crate) mod discovery;
 mod local;
 pub mod proxy;
 pub mod remote;
@@ -23,7 +23,7 @@ use skiff_object::Target;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
-pub const SERVICES: &str = "apiservices.apiregistration.k8s.io";
+pub(crate) const SERVICES: &str = "apiservices.apiregistration.k8s.io";
 
 /// A group version of an aggregated API server.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -46,7 +46,7 @@ pub fn pool(identity: Option<Arc<DynamicCertificate>>, dialer: Arc<dyn Dialer>, 
 }
 
 /// Picks an endpoint of `remote`.
-pub fn peer(api: &Api, remote: &Remote) -> Result<Peer, String> {
+pub(crate) fn peer(api: &Api, remote: &Remote) -> Result<Peer, String> {
     let Backend { address, port, node } = api.caller.backend(&remote.namespace, &remote.service, remote.port)?;
     let trust = if remote.insecure { SKIP_VERIFY } else { &remote.ca_bundle };
     let name = format!("{}.{}.svc", remote.service, remote.namespace);
@@ -123,7 +123,7 @@ fn request(peer: &Peer, path: &str, user: &User) -> Result<Request<Bytes>, Strin
 }
 
 /// Fetches the server's discovery document with a timeout. The error is the message for the `Available` condition.
-pub async fn document(api: &Api, remote: &Remote, within: Duration) -> Result<Tree, String> {
+pub(crate) async fn document(api: &Api, remote: &Remote, within: Duration) -> Result<Tree, String> {
     let peer = peer(api, remote)?;
     let place = format!("https://{}{}", peer.authority(), remote.root());
     let asked = tokio::time::timeout(within, fetch(api, remote, &peer, &place)).await;

@@ -26,7 +26,6 @@ use skiff_store::{KeyRange, State, Store};
 
 use super::admission::{Attributes, Operation};
 use super::settings::Settings;
-pub use faults::AllocationFault;
 use fields::{FAMILIES, IPS, allocates_node_ports, is_external};
 pub use reservations::Reservations;
 use reservations::{Pending, Reserved};

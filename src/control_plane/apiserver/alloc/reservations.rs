@@ -41,12 +41,12 @@ pub(super) struct Pending {
 
 impl Reservations {
     /// Call before the write is proposed: a request that is cancelled does not cancel it.
-    pub fn begin_write(&mut self) {
+    pub(crate) fn begin_write(&mut self) {
         self.may_commit = true;
     }
 
     /// Lets the values go with `self`, unless `error` leaves the outcome open.
-    pub fn end_write(&mut self, error: Option<&Status>) {
+    pub(crate) fn end_write(&mut self, error: Option<&Status>) {
         self.may_commit =
             error.is_some_and(|status| status.is(Reason::Timeout) || status.is(Reason::ServiceUnavailable));
     }
@@ -66,13 +66,13 @@ impl Drop for Reservations {
 
 impl Pending {
     /// `shared` is the lock that guards `self`.
-    pub fn hold(&mut self, shared: Arc<Mutex<Self>>, reserved: Reserved) -> Reservations {
+    pub(crate) fn hold(&mut self, shared: Arc<Mutex<Self>>, reserved: Reserved) -> Reservations {
         self.of_requests.add(&reserved.values);
         Reservations { held: Some((shared, reserved)), may_commit: false }
     }
 
     /// Adds what `service` must not get to `used`, which holds the values in `state`.
-    pub fn add_to(&mut self, used: &mut Allocations, service: &Key, state: &State, now: Timestamp) {
+    pub(crate) fn add_to(&mut self, used: &mut Allocations, service: &Key, state: &State, now: Timestamp) {
         self.unknown.retain(|write| {
             let revision = state.get(&write.service).map(|stored| stored.revision());
             revision == write.revision && now < write.since + UNKNOWN_WRITE_HOLD

@@ -65,7 +65,7 @@ impl Audit {
     }
 
     /// Creates the record of an in-process call.
-    pub fn called(&self, id: String, call: &Call) -> Arc<Record> {
+    pub(crate) fn called(&self, id: String, call: &Call) -> Arc<Record> {
         let facts = EventData {
             id,
             uri: path_of(&call.target),
@@ -83,12 +83,12 @@ impl Audit {
 }
 
 /// Runs `work` with `record` as the current record.
-pub async fn within<T>(record: Option<Arc<Record>>, work: impl Future<Output = T>) -> T {
+pub(crate) async fn within<T>(record: Option<Arc<Record>>, work: impl Future<Output = T>) -> T {
     CURRENT.scope(record, work).await
 }
 
 /// The synchronous form of [`within`].
-pub fn sync_within<T>(record: Option<Arc<Record>>, work: impl FnOnce() -> T) -> T {
+pub(crate) fn sync_within<T>(record: Option<Arc<Record>>, work: impl FnOnce() -> T) -> T {
     CURRENT.sync_scope(record, work)
 }
 
@@ -112,7 +112,7 @@ pub fn annotate(key: impl AsRef<str>, value: impl FnOnce() -> String) {
 }
 
 /// Adds an annotation at level `Request` or higher.
-pub fn annotate_with_request(key: impl AsRef<str>, value: impl FnOnce() -> String) {
+pub(crate) fn annotate_with_request(key: impl AsRef<str>, value: impl FnOnce() -> String) {
     annotate_at(Level::Request, key, value);
 }
 
@@ -126,7 +126,7 @@ fn annotate_at(level: Level, key: impl AsRef<str>, value: impl FnOnce() -> Strin
 }
 
 /// Records the authorization decision and its reason.
-pub fn decided(decision: &Decision) {
+pub(crate) fn decided(decision: &Decision) {
     if let Decision::Refused(Refusal { error: Some(_), .. }) = decision {
         return annotate(REASON, || "internal error".to_owned());
     }
@@ -138,7 +138,7 @@ pub fn decided(decision: &Decision) {
 }
 
 /// Records the impersonated user and the constrained mode.
-pub fn acts_as(user: &User, constraint: &str) {
+pub(crate) fn acts_as(user: &User, constraint: &str) {
     with(Level::Metadata, |record| record.act_as(user, constraint));
 }
 
@@ -167,12 +167,12 @@ pub fn reply(reply: &Reply, shown: impl FnOnce() -> Option<Tree>) {
 }
 
 /// Marks the request as forwarded: the other server records the rest.
-pub fn handed_over() {
+pub(crate) fn handed_over() {
     with(Level::Metadata, Record::hand_over);
 }
 
 /// Records the outcome of an in-process call.
-pub fn finished(record: &Arc<Record>, outcome: &Result<Answer, Status>) {
+pub(crate) fn finished(record: &Arc<Record>, outcome: &Result<Answer, Status>) {
     match outcome {
         Err(status) => {
             record.failed(status);

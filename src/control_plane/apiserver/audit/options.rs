@@ -67,5 +67,5 @@ impl Options {
         truncate: None,
     };
     #[cfg(test)]
-    pub const AT_ONCE: Self = Self { mode: Mode::Batch, ..Self::BLOCKING };
+    pub(crate) const AT_ONCE: Self = Self { mode: Mode::Batch, ..Self::BLOCKING };
 }

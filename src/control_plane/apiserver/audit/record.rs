@@ -102,7 +102,7 @@ impl Record {
         (inner.facts.id.clone(), inner.facts.source_ips.clone())
     }
 
-    pub fn act_as(&self, user: &User, constraint: &str) {
+    pub(crate) fn act_as(&self, user: &User, constraint: &str) {
         if self.is_at(Level::Metadata) {
             let mut inner = self.lock();
             inner.facts.impersonated = Some(user.into());
@@ -177,7 +177,7 @@ impl Record {
     }
 
     /// Records the end of the request.
-    pub fn complete(&self) {
+    pub(crate) fn complete(&self) {
         let mut inner = self.lock();
         self.end(&mut inner);
         inner.is_over = true;
@@ -211,11 +211,11 @@ impl Record {
         inner.is_over = true;
     }
 
-    pub fn received(&self) {
+    pub(crate) fn received(&self) {
         self.say(&mut self.lock(), Stage::RequestReceived);
     }
 
-    pub fn panicked(&self, status: &Status) {
+    pub(crate) fn panicked(&self, status: &Status) {
         self.failed(status);
         let mut inner = self.lock();
         self.say(&mut inner, Stage::Panic);
@@ -223,7 +223,7 @@ impl Record {
     }
 
     /// Ends the record: another server handles and audits the request.
-    pub fn hand_over(&self) {
+    pub(crate) fn hand_over(&self) {
         self.lock().is_over = true;
     }
 

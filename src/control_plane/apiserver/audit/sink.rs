@@ -23,7 +23,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 /// How long a request waits for its event before it counts as lost.
 const BLOCKING_MAX: Duration = Duration::from_secs(60);
 /// Marks an event whose objects were removed.
-pub const TRUNCATED: &str = "audit.k8s.io/truncated";
+pub(crate) const TRUNCATED: &str = "audit.k8s.io/truncated";
 
 static EVENTS_LOST: Fault = Fault::error(
     "AuditEventsLost",
@@ -100,7 +100,7 @@ impl Sink {
         });
     }
 
-    pub fn count_level(&self, level: Level) {
+    pub(crate) fn count_level(&self, level: Level) {
         let name = format!("{level:?}");
         self.metrics.audit_levels.with(&[&name]).add(1);
     }

@@ -14,8 +14,8 @@ use skiff_object::tree::TreePath;
 use skiff_object::{Key, Timestamp};
 use skiff_security::tokens::Bound;
 
-pub const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
-pub const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
+pub(crate) const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
+pub(crate) const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
 /// Maximum queued Secrets. Others are labelled at their next use.
 const WAITING_MAX: usize = 1_000;
@@ -23,7 +23,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// The queue of Secrets whose last-used date is outdated.
 #[derive(Default)]
-pub struct LegacyUse {
+pub(crate) struct LegacyUse {
     waiting: Mutex<BTreeSet<Key>>,
     pub(super) added: Notify,
 }

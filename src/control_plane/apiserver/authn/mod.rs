@@ -12,7 +12,7 @@ pub mod legacy;
 mod legacy_labels;
 pub mod oidc;
 mod service_account;
-pub mod session;
+pub(crate) mod session;
 mod token_file;
 
 use std::sync::{Arc, OnceLock};
@@ -30,9 +30,9 @@ use skiff_security::same_secret;
 use skiff_security::tokens::TokenKey;
 use skiff_store::Store;
 
-pub use credentials::remove as remove_credentials;
+pub(crate) use credentials::remove as remove_credentials;
 pub(crate) use grounds::{Grounds, WebhookVerdict};
-pub use impersonate::impersonate;
+pub(crate) use impersonate::impersonate;
 pub use token_file::StaticTokens;
 
 use certificate::Certificates;
@@ -41,9 +41,9 @@ use legacy::LegacyUse;
 use oidc::Issuers;
 use service_account::ServiceAccounts;
 
-pub const AUTHENTICATED: &str = "system:authenticated";
-pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-pub const ANONYMOUS: &str = "system:anonymous";
+pub(crate) const AUTHENTICATED: &str = "system:authenticated";
+pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
+pub(crate) const ANONYMOUS: &str = "system:anonymous";
 
 /// Looks up the objects that tokens are bound to.
 pub trait Objects: Send + Sync + 'static {
@@ -170,7 +170,7 @@ impl Authn {
 
     /// Authenticates a bearer token for one of `audiences` (the API server's if empty), also with remote
     /// authenticators.
-    pub async fn owner_of(&self, token: &str, audiences: &[String]) -> Result<TokenUser, Refused> {
+    pub(crate) async fn owner_of(&self, token: &str, audiences: &[String]) -> Result<TokenUser, Refused> {
         self.prepare_for(token).await;
         match (self.token_user(token, audiences), self.webhook.get()) {
             (Err(why), Some(webhook)) => self.through(webhook, token, audiences, why).await,

@@ -46,7 +46,7 @@ impl Abac {
     }
 
     /// The user's permissions in a namespace, as rules.
-    pub fn rules_of(&self, user: &User, namespace: &str) -> Vec<Rule> {
+    pub(crate) fn rules_of(&self, user: &User, namespace: &str) -> Vec<Rule> {
         let fits = |policy: &&Policy| policy.is_about(user) && is(&policy.namespace, namespace);
         self.0.iter().filter(fits).flat_map(Policy::rules).collect()
     }

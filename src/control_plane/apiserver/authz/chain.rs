@@ -27,7 +27,7 @@ pub enum AuthorizerDecision {
 }
 
 impl AuthorizerDecision {
-    pub const NOTHING: Self = Self::None { reason: String::new(), error: None };
+    pub(crate) const NOTHING: Self = Self::None { reason: String::new(), error: None };
 }
 
 /// The chain's decision, with the reason that access reviews show.
@@ -80,7 +80,7 @@ pub enum Authorizer {
 
 impl Authorizer {
     /// The `type` in the configuration.
-    pub fn type_name(&self) -> &'static str {
+    pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Node => "Node",
             Self::Rbac => "RBAC",
@@ -131,12 +131,8 @@ impl Chain {
         &self.0
     }
 
-    pub fn asks_webhooks(&self) -> bool {
+    pub(crate) fn asks_webhooks(&self) -> bool {
         self.0.iter().any(|link| matches!(link.authorizer, Authorizer::Webhook(_)))
-    }
-
-    pub fn has_rbac(&self) -> bool {
-        self.0.iter().any(|link| matches!(link.authorizer, Authorizer::Rbac))
     }
 }
 

@@ -45,7 +45,7 @@ impl Conditions {
     }
 
     /// Whether all conditions hold. A false condition takes precedence over errors in others.
-    pub fn hold(&self, ask: &AuthorizationAttributes<'_>) -> Result<bool, String> {
+    pub(crate) fn hold(&self, ask: &AuthorizationAttributes<'_>) -> Result<bool, String> {
         let value = Value::from(&question::whole(ask));
         let budget = Budget::new(Budget::PER_OBJECT);
         let mut failed = Vec::new();

@@ -72,11 +72,6 @@ pub struct WebhookConfig {
 pub type FileCheck<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl Config {
-    /// The default: Node and RBAC.
-    pub fn built_in() -> Self {
-        Self { authorizers: ["Node", "RBAC"].map(Entry::plain).into(), warnings: Vec::new() }
-    }
-
     /// Parses a configuration file, which must contain the `required` types. The error lists all problems.
     pub fn parse(text: &str, required: &[String], look: FileCheck<'_>) -> Result<Self, String> {
         const LOADING: &str = "failed to load AuthorizationConfiguration from file";

@@ -25,24 +25,25 @@ use super::hooks;
 use super::metrics::Metrics;
 use skiff_object::{GroupResource, ObjectRef, Status, Target, User};
 
-pub use chain::{AuthorizationOutcome, Authorizer, AuthorizerDecision, Chain, Decision, Refusal, WebhookAuthorizer};
-pub use escalation::check_write;
+pub(crate) use chain::{AuthorizationOutcome, AuthorizerDecision, Refusal, WebhookAuthorizer};
+pub use chain::{Authorizer, Chain, Decision};
+pub(crate) use escalation::check_write;
 use skiff_object::policy_rule::Rule;
-pub use stored::StoredPolicies;
+pub(crate) use stored::StoredPolicies;
 
 use index::{Granted, Index};
 
-pub const ROLES: &str = "roles.rbac.authorization.k8s.io";
-pub const CLUSTER_ROLES: &str = "clusterroles.rbac.authorization.k8s.io";
-pub const ROLE_BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
-pub const CLUSTER_ROLE_BINDINGS: &str = "clusterrolebindings.rbac.authorization.k8s.io";
+pub(crate) const ROLES: &str = "roles.rbac.authorization.k8s.io";
+pub(crate) const CLUSTER_ROLES: &str = "clusterroles.rbac.authorization.k8s.io";
+pub(crate) const ROLE_BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
+pub(crate) const CLUSTER_ROLE_BINDINGS: &str = "clusterrolebindings.rbac.authorization.k8s.io";
 
 /// The ClusterRole that the Node authorizer grants to every node without a binding. For some kinds it is limited to the
 /// node's own objects.
 const NODE_ROLE: &str = "system:node";
 
 /// The group that bypasses authorization.
-pub const MASTERS: &str = "system:masters";
+pub(crate) const MASTERS: &str = "system:masters";
 
 /// The source of roles and bindings.
 pub trait Policies: Send + Sync + 'static {
@@ -87,7 +88,7 @@ pub struct ResourceRef<'a> {
 
 impl<'a> ResourceRef<'a> {
     /// Adds the selectors of a list or watch. Selecting a single name authorizes the request against that name.
-    pub fn selecting(mut self, verb: &str, fields: &'a str, labels: &'a str) -> Self {
+    pub(crate) fn selecting(mut self, verb: &str, fields: &'a str, labels: &'a str) -> Self {
         if matches!(verb, "list" | "watch" | "deletecollection") {
             let mut names = fields.split(',').filter_map(|part| part.trim().strip_prefix("metadata.name="));
             if self.name.is_empty() {
@@ -99,7 +100,7 @@ impl<'a> ResourceRef<'a> {
     }
 
     /// Whether the field selector requires this value for the field.
-    pub fn selects(&self, field: &str, value: &str) -> bool {
+    pub(crate) fn selects(&self, field: &str, value: &str) -> bool {
         let mut terms = self.fields.split(',').filter_map(|term| term.trim().strip_prefix(field)?.strip_prefix('='));
         terms.any(|wanted| wanted.trim_start_matches('=') == value)
     }
@@ -176,7 +177,7 @@ impl Refusal {
 
 /// A user's rules in a namespace, and the errors from resolving roles.
 #[derive(Debug, Default)]
-pub struct ResolvedRules {
+pub(crate) struct ResolvedRules {
     pub rules: Vec<Arc<Rule>>,
     pub errors: Vec<String>,
 }
@@ -223,7 +224,7 @@ impl Authz {
         self.chain.load_full()
     }
 
-    pub fn asks_webhooks(&self) -> bool {
+    pub(crate) fn asks_webhooks(&self) -> bool {
         self.chain.load().asks_webhooks()
     }
 
@@ -293,7 +294,7 @@ impl Authz {
     }
 
     /// The rules that apply to `user` in `namespace`. An empty namespace gives only cluster-wide rules.
-    pub fn rules_of(&self, user: &User, namespace: &str) -> ResolvedRules {
+    pub(crate) fn rules_of(&self, user: &User, namespace: &str) -> ResolvedRules {
         let mut found = ResolvedRules::default();
         let index = self.index();
         for granted in index.bindings_of(user, namespace) {
@@ -306,7 +307,7 @@ impl Authz {
     }
 
     /// The ABAC permissions of `user` in `namespace`, as rules.
-    pub fn policies_of(&self, user: &User, namespace: &str) -> Vec<Arc<Rule>> {
+    pub(crate) fn policies_of(&self, user: &User, namespace: &str) -> Vec<Arc<Rule>> {
         let chain = self.chain();
         let of = chain.links().iter().filter_map(|link| match &link.authorizer {
             Authorizer::Abac(policies) => Some(policies),
@@ -337,7 +338,7 @@ pub fn is_node(user: &User) -> bool {
 }
 
 /// The 403 response to `ask`, with upstream's message.
-pub fn forbidden(ask: &AuthorizationAttributes<'_>, reason: &str) -> Status {
+pub(crate) fn forbidden(ask: &AuthorizationAttributes<'_>, reason: &str) -> Status {
     let message = denial(ask);
     let message = if reason.is_empty() { message } else { format!("{message}: {reason}") };
     match ask.what {

@@ -13,7 +13,7 @@ pub enum Version {
 }
 
 impl Version {
-    pub const NAMES: &[&str] = &["v1", "v1beta1"];
+    pub(crate) const NAMES: &[&str] = &["v1", "v1beta1"];
 
     pub fn parse(text: &str) -> Option<Self> {
         match text {
@@ -29,7 +29,7 @@ impl Version {
 }
 
 /// Builds the review to send for `ask`.
-pub fn review(ask: &AuthorizationAttributes<'_>, version: Version) -> Tree {
+pub(crate) fn review(ask: &AuthorizationAttributes<'_>, version: Version) -> Tree {
     let mut spec = whole(ask);
     without_empty(&mut spec);
     if version == Version::V1Beta1
@@ -45,7 +45,7 @@ pub fn review(ask: &AuthorizationAttributes<'_>, version: Version) -> Tree {
 }
 
 /// The review's `spec`, including empty fields.
-pub fn whole(ask: &AuthorizationAttributes<'_>) -> Tree {
+pub(crate) fn whole(ask: &AuthorizationAttributes<'_>) -> Tree {
     let User { name, uid, groups, extra } = ask.user;
     let mut spec = json!({"user": name, "groups": groups, "uid": uid, "extra": extra});
     match ask.what {

@@ -23,7 +23,7 @@ use skiff_store::{Command, KeyRange, State, WatchEnd};
 const PENDING_EVERY: Duration = Duration::from_millis(500);
 /// Compiled schemas are dropped after this idle time.
 const IDLE_AFTER: Duration = Duration::from_secs(60);
-pub const GROUP: &str = "apiextensions.k8s.io";
+pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 
 /// The CRDs as of the last pass.
 #[derive(Default)]

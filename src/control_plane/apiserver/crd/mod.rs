@@ -20,11 +20,11 @@ use skiff_base::service::Scope;
 use skiff_object::view::{Condition, CustomResourceDefinition, condition};
 use skiff_object::{GroupResource, Key, Target};
 
-pub use status::begin_deletion;
-pub use view::CustomView;
+pub(crate) use status::begin_deletion;
+pub(crate) use view::CustomView;
 
 /// The CRD resource.
-pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
+pub(crate) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 
 /// How long a request waits for an established CRD to be served.
 const SERVED_WITHIN: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// Waits until `target` is served if its CRD is established: a client may use the resource as soon as it sees that
 /// condition.
-pub async fn await_served(api: &Api, target: &Target) {
+pub(crate) async fn await_served(api: &Api, target: &Target) {
     let is_served = || api.registry.find(&target.group, &target.version, &target.resource).is_some();
     if is_served() || !is_defined(api, target) {
         return;

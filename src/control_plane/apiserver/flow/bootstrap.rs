@@ -106,7 +106,7 @@ pub fn objects() -> Vec<Tree> {
 }
 
 /// The mandatory objects, which ensure that every request matches.
-pub fn mandatory() -> impl Iterator<Item = Tree> {
+pub(crate) fn mandatory() -> impl Iterator<Item = Tree> {
     objects().into_iter().filter(is_mandatory)
 }
 
@@ -129,7 +129,7 @@ pub fn revise(wanted: &Tree, stored: &Tree) -> Option<Tree> {
 }
 
 /// Whether an object with an unknown name is a default of an older release and should be deleted.
-pub fn is_left_over(stored: &Tree) -> bool {
+pub(crate) fn is_left_over(stored: &Tree) -> bool {
     annotation(stored) == Some(true)
 }
 

@@ -113,7 +113,7 @@ impl Level {
         });
     }
 
-    pub fn width_max(&self) -> u32 {
+    pub(crate) fn width_max(&self) -> u32 {
         self.width_max.load(Ordering::Relaxed)
     }
 
@@ -125,7 +125,7 @@ impl Level {
     }
 
     /// The index of a schema's counters.
-    pub fn counters_index(&self, schema: &str) -> usize {
+    pub(crate) fn counters_index(&self, schema: &str) -> usize {
         let all = &mut self.lock().schema_counters;
         let known = [schema, ""].into_iter().find_map(|wanted| all.iter().position(|(name, _)| **name == *wanted));
         let index = known.unwrap_or_else(|| {
@@ -205,13 +205,13 @@ impl Level {
     }
 
     /// Advances to the current time.
-    pub fn tick(self: &Arc<Self>) {
+    pub(crate) fn tick(self: &Arc<Self>) {
         let now = self.clock.elapsed();
         self.change(|inner| inner.queues.tick(now));
     }
 
     /// When lingering seats are next released for a queued request.
-    pub fn next_tick(&self) -> Option<Duration> {
+    pub(crate) fn next_tick(&self) -> Option<Duration> {
         self.lock().queues.next_tick()
     }
 
@@ -224,7 +224,7 @@ impl Level {
         LevelDemand { is_exempt: inner.shares.is_exempt, bounds: inner.bounds, high, smoothed }
     }
 
-    pub fn set_limit(self: &Arc<Self>, now: Duration, limit: u32) {
+    pub(crate) fn set_limit(self: &Arc<Self>, now: Duration, limit: u32) {
         self.change(|inner| inner.queues.set_limit(now, limit));
     }
 

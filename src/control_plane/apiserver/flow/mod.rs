@@ -50,16 +50,15 @@ use queues::Arrival;
 use skiff_base::metrics::{Gauge, GaugeGuard};
 
 pub use controller::start;
-pub use estimate::WatchGuard;
 pub use level::Refused;
 pub use matching::Digest;
 pub(crate) use pace::give_way;
-pub use width::Width;
+pub(crate) use width::Width;
 
 /// Maximum number of watches and other long-running requests.
-pub const LONG_RUNNING_MAX: usize = 20_000;
+pub(crate) const LONG_RUNNING_MAX: usize = 20_000;
 /// The same for nodes, which are counted apart: 30 for each of 5,000. An agent holds about ten.
-pub const NODES_LONG_RUNNING_MAX: usize = 150_000;
+pub(crate) const NODES_LONG_RUNNING_MAX: usize = 150_000;
 
 /// Who makes a long-running request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,7 +191,7 @@ impl Flow {
     }
 
     /// Classifies a request.
-    pub fn class(&self, digest: &Digest<'_>) -> Arc<Class> {
+    pub(crate) fn class(&self, digest: &Digest<'_>) -> Arc<Class> {
         let active = self.active.load();
         let hash = self.hash_of(digest);
         let place = hash.map(|hash| (hash, &active.matches[hash as usize % MATCHES]));
@@ -247,7 +246,7 @@ impl Flow {
     }
 
     /// The number of in-flight requests, excluding long-running ones.
-    pub fn in_flight(&self) -> i64 {
+    pub(crate) fn in_flight(&self) -> i64 {
         self.inflight[..2].iter().map(|gauge| gauge.get()).sum()
     }
 
@@ -255,7 +254,7 @@ impl Flow {
         self.inflight[load as usize].clone().hold()
     }
 
-    pub fn estimates(&self) -> &WorkEstimator {
+    pub(crate) fn estimates(&self) -> &WorkEstimator {
         &self.estimates
     }
 
@@ -337,7 +336,7 @@ impl Flow {
 
 impl Class {
     /// Maximum seats per request; 0 means no limit.
-    pub fn width_max(&self) -> u32 {
+    pub(crate) fn width_max(&self) -> u32 {
         self.level.width_max()
     }
 }

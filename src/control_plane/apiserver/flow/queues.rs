@@ -48,11 +48,11 @@ pub struct Ticket {
 
 impl Ticket {
     /// The dispatch time.
-    pub fn since(&self) -> Duration {
+    pub(crate) fn since(&self) -> Duration {
         self.since
     }
 
-    pub fn seats(&self) -> u32 {
+    pub(crate) fn seats(&self) -> u32 {
         self.width.seats()
     }
 }
@@ -183,14 +183,14 @@ impl<W> QueueSet<W> {
     }
 
     /// Changes the policy. Waiting requests stay in their queues.
-    pub fn set_policy(&mut self, now: Duration, policy: Policy) {
+    pub(crate) fn set_policy(&mut self, now: Duration, policy: Policy) {
         self.advance(now);
         self.policy = policy;
         self.fit_queues();
         self.dispatch();
     }
 
-    pub fn set_limit(&mut self, now: Duration, limit: u32) {
+    pub(crate) fn set_limit(&mut self, now: Duration, limit: u32) {
         self.advance(now);
         self.limit = limit;
         self.dispatch();
@@ -286,19 +286,19 @@ impl<W> QueueSet<W> {
     }
 
     /// Releases the lingering seats that are due.
-    pub fn tick(&mut self, now: Duration) {
+    pub(crate) fn tick(&mut self, now: Duration) {
         self.advance(now);
         self.dispatch();
     }
 
     /// When lingering seats are next released for a queued request.
-    pub fn next_tick(&self) -> Option<Duration> {
+    pub(crate) fn next_tick(&self) -> Option<Duration> {
         let lasting = self.lasting.peek().filter(|_| self.totals.waiting > 0);
         lasting.map(|lasting| lasting.until)
     }
 
     /// The requests dispatched since the last call, with their tickets.
-    pub fn take_dispatched(&mut self) -> Vec<(W, Ticket)> {
+    pub(crate) fn take_dispatched(&mut self) -> Vec<(W, Ticket)> {
         std::mem::take(&mut self.dispatched)
     }
 
@@ -307,13 +307,13 @@ impl<W> QueueSet<W> {
     }
 
     /// The seat demand since the last call.
-    pub fn take_demand(&mut self, now: Duration) -> IntegratorResults {
+    pub(crate) fn take_demand(&mut self, now: Duration) -> IntegratorResults {
         self.advance(now);
         self.demand.take(now)
     }
 
     /// Virtual time, in seconds.
-    pub fn virtual_secs(&self) -> f64 {
+    pub(crate) fn virtual_secs(&self) -> f64 {
         self.virtual_now as f64 / 1e9
     }
 

@@ -105,7 +105,7 @@ impl Flow {
     }
 
     /// Renders a debug page. Returns `None` for an unknown name.
-    pub fn dump(&self, name: &str) -> Option<String> {
+    pub(crate) fn dump(&self, name: &str) -> Option<String> {
         let active = self.active.load();
         let mut page = match name {
             "dump_priority_levels" => head(&[
@@ -166,12 +166,12 @@ impl Flow {
     }
 
     /// When lingering seats are next released for a queued request.
-    pub fn next_tick(&self) -> Option<std::time::Duration> {
+    pub(crate) fn next_tick(&self) -> Option<std::time::Duration> {
         self.active.load().levels.iter().filter_map(|level| level.next_tick()).min()
     }
 
     /// Advances all levels to the current time.
-    pub fn tick(&self) {
+    pub(crate) fn tick(&self) {
         self.active.load().levels.iter().for_each(Level::tick);
         self.adjust_if_due(self.clock.elapsed());
     }

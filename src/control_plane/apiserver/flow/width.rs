@@ -22,9 +22,9 @@ pub struct Width {
 }
 
 impl Width {
-    pub const ONE: Self = Self { initial: 1, last: 0, lasting: Duration::ZERO };
+    pub(crate) const ONE: Self = Self { initial: 1, last: 0, lasting: Duration::ZERO };
 
-    pub fn seats(&self) -> u32 {
+    pub(crate) fn seats(&self) -> u32 {
         self.initial.max(self.last)
     }
 }

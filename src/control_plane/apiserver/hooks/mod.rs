@@ -22,7 +22,7 @@ use skiff_object::tree::{Tree, TreePath};
 use skiff_security::kubeconfig::{Kubeconfig, KubeconfigError, Stdin};
 use skiff_transport::{Route, Scheme};
 
-pub use authorizer::wait_for;
+pub(crate) use authorizer::wait_for;
 
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 const ATTEMPTS_MAX: u32 = 5;

@@ -86,7 +86,7 @@ impl Definitions {
     }
 
     /// The description of a field of a built-in type.
-    pub fn meaning(&self, name: &str, field: &str) -> Option<&str> {
+    pub(crate) fn meaning(&self, name: &str, field: &str) -> Option<&str> {
         self.texts.of_field(name, field)
     }
 

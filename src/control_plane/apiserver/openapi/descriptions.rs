@@ -52,12 +52,12 @@ impl Descriptions {
     }
 
     /// The description of a type.
-    pub fn of_type(&self, name: &str) -> Option<&str> {
+    pub(crate) fn of_type(&self, name: &str) -> Option<&str> {
         self.find(name, "")
     }
 
     /// The description of a field.
-    pub fn of_field(&self, name: &str, field: &str) -> Option<&str> {
+    pub(crate) fn of_field(&self, name: &str, field: &str) -> Option<&str> {
         let is_common = name.ends_with("List") && matches!(field, "apiVersion" | "kind");
         self.find(name, field).or_else(|| is_common.then(|| self.find(ANY_KIND, field)).flatten())
     }

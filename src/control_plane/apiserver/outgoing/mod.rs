@@ -22,7 +22,7 @@ const NOT_HTTPS: &str = "URL scheme must be https";
 
 /// An HTTPS client that trusts given CAs. Clones share connections.
 #[derive(Clone)]
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     pool: Pool,
     server_name: Option<String>,
     timeout: Duration,
@@ -119,7 +119,7 @@ pub fn system_roots() -> Result<String, String> {
 }
 
 /// A TLS configuration that trusts `authorities_pem`, or the system roots if `None`.
-pub fn trusting(authorities_pem: Option<&str>) -> Result<ClientConfig, String> {
+pub(crate) fn trusting(authorities_pem: Option<&str>) -> Result<ClientConfig, String> {
     let pem = authorities_pem.map_or_else(system_roots, |pem| Ok(pem.to_owned()))?;
     tls::client_config(&pem, None).map_err(|error| ErrorChain(&error).to_string())
 }

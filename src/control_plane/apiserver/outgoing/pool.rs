@@ -119,7 +119,11 @@ impl Pool {
     }
 
     /// Sends a request at most once.
-    pub async fn send_once(&self, peer: &Peer, request: Request<Body>) -> Result<Response<Incoming>, TransportError> {
+    pub(crate) async fn send_once(
+        &self,
+        peer: &Peer,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, TransportError> {
         self.clients(peer)?.once.request(absolute(request)?).await.map_err(|error| transport_error(&error))
     }
 

@@ -57,7 +57,7 @@ impl Changes {
         }
     }
 
-    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<EventRef, WatchEnd>> {
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<EventRef, WatchEnd>> {
         match self {
             Self::One(watch) => watch.poll_next(context),
             Self::Nodes(nodes) => nodes.poll_next(context),

@@ -17,7 +17,7 @@ use skiff_object::{Answer, Body, GroupResource, Key, List, ObjectRef, Reason, Re
 use skiff_security::node_password;
 use skiff_store::{Command, Outcome, State};
 
-pub use super::delete_options::DeleteOptions;
+pub(crate) use super::delete_options::DeleteOptions;
 use super::resolved_request::{AdmittedAs, ResolvedRequest};
 use super::{Api, deposed, stored};
 

@@ -11,10 +11,10 @@ use skiff_object::{Reason, Status};
 
 /// Generated names are cut so that base and suffix fit into a DNS label.
 const GENERATED_BASE_LEN_MAX: usize = 58;
-pub const SUFFIX_LEN: usize = 5;
+pub(crate) const SUFFIX_LEN: usize = 5;
 
 /// Clears the fields that a client may not set on a new object.
-pub fn wipe_system_fields(tree: &mut Tree) {
+pub(crate) fn wipe_system_fields(tree: &mut Tree) {
     if let Some(meta) = tree.get_mut("metadata").and_then(Tree::as_object_mut) {
         for field in ["creationTimestamp", "uid", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
             meta.remove(field);
@@ -23,7 +23,7 @@ pub fn wipe_system_fields(tree: &mut Tree) {
 }
 
 /// Sets the request's namespace on the object. Fails if it specifies another.
-pub fn match_namespace(tree: &mut Tree, expected: &str) -> Result<(), Status> {
+pub(crate) fn match_namespace(tree: &mut Tree, expected: &str) -> Result<(), Status> {
     let stated = tree.text("metadata.namespace");
     if expected.is_empty() {
         tree.unset("metadata.namespace");
@@ -39,7 +39,7 @@ pub fn match_namespace(tree: &mut Tree, expected: &str) -> Result<(), Status> {
 
 /// Checks that the object is the one the URL names. An object without a name takes it from the URL
 /// where `fill` allows that.
-pub fn match_name(tree: &mut Tree, expected: &str, fill: bool) -> Result<(), Status> {
+pub(crate) fn match_name(tree: &mut Tree, expected: &str, fill: bool) -> Result<(), Status> {
     match tree.text("metadata.name") {
         "" if fill => {
             tree.set("metadata.name", expected);
@@ -63,35 +63,35 @@ pub(crate) fn failed_uid_precondition(request: &Tree, object: &Tree) -> Option<S
 }
 
 /// Sets the UID and the creation timestamp.
-pub fn fill_system_fields(tree: &mut Tree, uid: String, now: Timestamp) {
+pub(crate) fn fill_system_fields(tree: &mut Tree, uid: String, now: Timestamp) {
     tree.set("metadata.uid", uid);
     tree.set("metadata.creationTimestamp", now);
 }
 
-pub fn has_labels(tree: &Tree) -> bool {
+pub(crate) fn has_labels(tree: &Tree) -> bool {
     tree.map("metadata.labels").is_some_and(|labels| !labels.is_empty())
 }
 
 const LABELS_OF_PODS: &str = "spec.template.metadata.labels";
 
 /// Whether a workload's labels equal those of its pod template.
-pub fn has_labels_of_pods(tree: &Tree) -> bool {
+pub(crate) fn has_labels_of_pods(tree: &Tree) -> bool {
     tree.at("metadata.labels") == tree.at(LABELS_OF_PODS)
 }
 
 /// Copies the pod template's labels, which may have been extended, to the workload.
-pub fn share_labels(tree: &mut Tree) {
+pub(crate) fn share_labels(tree: &mut Tree) {
     if let Some(labels) = tree.at(LABELS_OF_PODS).cloned() {
         tree.set("metadata.labels", labels);
     }
 }
 
 /// Whether the name must be generated from `generateName`.
-pub fn wants_generated_name(tree: &Tree) -> bool {
+pub(crate) fn wants_generated_name(tree: &Tree) -> bool {
     tree.text("metadata.name").is_empty() && !tree.text("metadata.generateName").is_empty()
 }
 
-pub fn generate_name(tree: &mut Tree, suffix: &str) {
+pub(crate) fn generate_name(tree: &mut Tree, suffix: &str) {
     let base = tree.text("metadata.generateName");
     let end = base.floor_char_boundary(GENERATED_BASE_LEN_MAX);
     let name = format!("{}{suffix}", &base[..end]);
@@ -99,7 +99,7 @@ pub fn generate_name(tree: &mut Tree, suffix: &str) {
 }
 
 /// Rejects a `resourceVersion` on create. An unparsable one is ignored.
-pub fn refuse_version(tree: &Tree) -> Result<(), Status> {
+pub(crate) fn refuse_version(tree: &Tree) -> Result<(), Status> {
     match parse_version(tree.text("metadata.resourceVersion")) {
         Ok(None) | Err(_) => Ok(()),
         Ok(Some(_)) => Err(Status::new(Reason::Unknown, "resourceVersion should not be set on objects to be created")),
@@ -107,7 +107,7 @@ pub fn refuse_version(tree: &Tree) -> Result<(), Status> {
 }
 
 /// Parses an update's `resourceVersion`. Returns `None` if it is absent, empty or 0.
-pub fn parse_version(text: &str) -> Result<Option<u64>, Status> {
+pub(crate) fn parse_version(text: &str) -> Result<Option<u64>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -119,7 +119,7 @@ pub fn parse_version(text: &str) -> Result<Option<u64>, Status> {
 }
 
 /// The error message of Go's `strconv.ParseUint`.
-pub fn parse_uint_error(text: &str) -> String {
+pub(crate) fn parse_uint_error(text: &str) -> String {
     let why = if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() {
         "value out of range"
     } else {
@@ -129,7 +129,7 @@ pub fn parse_uint_error(text: &str) -> String {
 }
 
 /// Restores the fields that updates cannot change.
-pub fn keep_system_fields(new: &mut Tree, old: &Tree) {
+pub(crate) fn keep_system_fields(new: &mut Tree, old: &Tree) {
     if new.text("metadata.uid").is_empty() {
         copy(new, old, "uid");
     }
@@ -171,7 +171,7 @@ pub(crate) fn repair_managed_fields(mutated: &mut Tree, before: &Tree, warnings:
 }
 
 /// Removes duplicate owner references, with a warning.
-pub fn dedup_owners(tree: &mut Tree, after_admission: bool, warnings: &mut Vec<String>) {
+pub(crate) fn dedup_owners(tree: &mut Tree, after_admission: bool, warnings: &mut Vec<String>) {
     let Some(owners) = tree.at_mut("metadata.ownerReferences").and_then(Tree::as_array_mut) else { return };
     if owners.len() < 2 {
         return;

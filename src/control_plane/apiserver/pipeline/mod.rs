@@ -15,11 +15,11 @@ mod delete_tests;
 mod fields;
 mod leases;
 pub mod metadata;
-pub mod parts;
+pub(crate) mod parts;
 pub mod patch;
 mod read;
 mod renewal;
-pub mod resolved_request;
+pub(crate) mod resolved_request;
 pub(super) mod select;
 #[cfg(test)]
 mod tests;
@@ -48,7 +48,7 @@ use super::{encode, subresources};
 
 pub use crate::api::{Api, Setup};
 use resolved_request::{ResolvedRequest, no_such_method};
-pub use watch::Events;
+pub(crate) use watch::Events;
 
 impl Api {
     /// Authorizes and executes a call. Boxed, so that the crates of its callers do not compile the pipeline again.

@@ -94,7 +94,7 @@ impl ResolvedRequest {
     }
 
     /// Where the object `name` of this call is stored.
-    pub fn key_of(&self, name: &str) -> Key {
+    pub(crate) fn key_of(&self, name: &str) -> Key {
         Key::new(&self.resource.stored_as, self.namespace(), name)
     }
 
@@ -102,7 +102,7 @@ impl ResolvedRequest {
         self.key_of(self.name())
     }
 
-    pub fn is_dry_run(&self) -> bool {
+    pub(crate) fn is_dry_run(&self) -> bool {
         self.call.options.dry_run
     }
 
@@ -119,7 +119,7 @@ impl ResolvedRequest {
     }
 
     /// The manager name for `managedFields`.
-    pub fn field_manager(&self) -> String {
+    pub(crate) fn field_manager(&self) -> String {
         match self.call.options.field_manager.as_str() {
             "" => manager_of(&self.call.user_agent),
             manager => manager.to_owned(),

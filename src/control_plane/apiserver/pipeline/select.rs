@@ -46,13 +46,13 @@ impl Selection {
     }
 
     /// The terms about a custom resource's own fields.
-    pub fn custom_fields(resolved: &ResolvedRequest) -> Vec<FieldTerm> {
+    pub(crate) fn custom_fields(resolved: &ResolvedRequest) -> Vec<FieldTerm> {
         let mut fields = field_terms(&resolved.call.options.field_selector).unwrap_or_default();
         fields.retain(|term| resolved.resource.is_custom && !is_of_key(&term.field));
         fields
     }
 
-    pub fn is_everything(&self) -> bool {
+    pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty()
     }
 

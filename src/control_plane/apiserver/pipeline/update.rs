@@ -22,7 +22,7 @@ use super::{Api, deposed, leases, metadata, stored, volume_switch};
 /// Maximum attempts for a conflicting update.
 pub(crate) const ATTEMPTS_MAX: usize = 64;
 
-pub const CONFLICT: &str =
+pub(crate) const CONFLICT: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
 /// The action to take after all checks.

@@ -26,7 +26,7 @@ use skiff_object::{Reason, Status};
 use skiff_resources::Resource;
 use skiff_transport::{http1, websocket};
 
-pub use location::Location;
+pub(crate) use location::Location;
 
 /// The proxied subresources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,13 +50,13 @@ const CONNECTS: &[(&str, &str, Connect)] = &[
     ("services", "proxy", Connect::ServiceProxy),
 ];
 
-pub fn connect_of(resource: &Resource, name: &str) -> Option<Connect> {
+pub(crate) fn connect_of(resource: &Resource, name: &str) -> Option<Connect> {
     let of = CONNECTS.iter().find(|(of, sub, _)| *of == resource.name.as_str() && *sub == name);
     of.map(|(.., connect)| *connect)
 }
 
 impl Connect {
-    pub fn is_proxy(self) -> bool {
+    pub(crate) fn is_proxy(self) -> bool {
         matches!(self, Self::NodeProxy | Self::PodProxy | Self::ServiceProxy)
     }
 }

@@ -3,7 +3,7 @@
 mod binding;
 pub mod connect;
 mod eviction;
-pub mod log_search;
+pub(crate) mod log_search;
 pub mod metrics;
 mod reviews;
 pub(crate) mod scale;
@@ -16,7 +16,7 @@ use super::pipeline::resolved_request::{ResolvedRequest, no_such_method, no_such
 use skiff_object::{Answer, Status, Verb};
 use skiff_resources::Subresource;
 
-pub use connect::{Connect, connect_of};
+pub(crate) use connect::connect_of;
 
 /// Subresources that return the object itself and may update only a part of it.
 const PARTS: &[&str] = &["approval", "ephemeralcontainers", "finalize", "resize"];
@@ -56,7 +56,7 @@ async fn part(api: &Api, resolved: ResolvedRequest, part: Part) -> Result<Answer
 }
 
 /// Handles a call to a virtual resource.
-pub async fn run_unstored(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
+pub(crate) async fn run_unstored(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
     match resolved.resource.name.as_str() {
         "bindings" => binding::bind(api, resolved).await,
         "nodes.metrics.k8s.io" | "pods.metrics.k8s.io" => metrics::run(api, resolved).await,

@@ -21,7 +21,7 @@ use skiff_security::rotation::{self, RotationError};
 pub const ROTATE: &str = "/v1-skiff/certificates/rotate";
 pub const ROTATE_CA: &str = "/v1-skiff/certificates/rotate-ca";
 /// For other servers.
-pub const STAGE: &str = "/v1-skiff/certificates/stage";
+pub(crate) const STAGE: &str = "/v1-skiff/certificates/stage";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -51,7 +51,7 @@ pub async fn rotate(State(server): Server, body: Body) -> Result<Reply, Status> 
 }
 
 /// Stages the next authorities on all servers, after all have accepted them. Responds with the servers' names.
-pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Status> {
+pub(crate) async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Status> {
     static ROTATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let request = parse_body(&read_body(body).await?)?;
     let _rotating = ROTATING.lock().await;
@@ -102,11 +102,11 @@ async fn check_agents(server: &ClusterServer) -> Result<(), Status> {
     Err(Status::new(Reason::Conflict, why))
 }
 
-pub async fn stage(State(server): Server, body: Body) -> Result<Reply, Status> {
+pub(crate) async fn stage(State(server): Server, body: Body) -> Result<Reply, Status> {
     stage_here(&server.pki, &read_body(body).await?).await
 }
 
-pub async fn stage_here(pki: &Arc<Pki>, body: &[u8]) -> Result<Reply, Status> {
+pub(crate) async fn stage_here(pki: &Arc<Pki>, body: &[u8]) -> Result<Reply, Status> {
     static STAGING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let (StageRequest { files, dry_run, is_generated }, pki) = (parse_body(body)?, pki.clone());
     let _staging = STAGING.lock().await;

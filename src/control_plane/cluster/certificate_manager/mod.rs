@@ -8,7 +8,7 @@ mod agent;
 mod metrics;
 mod server;
 #[cfg(test)]
-pub mod test_server;
+pub(crate) mod test_server;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 pub use agent::AgentCertificates;
-pub use metrics::render_metrics;
+pub(crate) use metrics::render_metrics;
 pub use server::ServerCertificates;
 
 use skiff_base::backoff::Backoff;

@@ -48,7 +48,7 @@ impl MemberDirectory {
     }
 
     /// Records that server `id` sent a request from `address`.
-    pub fn learn_address(&self, id: u64, address: &str) {
+    pub(crate) fn learn_address(&self, id: u64, address: &str) {
         let mut learned = self.learned.lock();
         if learned.get(&id).is_none_or(|known| known.address != address) {
             learned.insert(id, Member { id: hex(id), address: address.to_owned(), ..Member::default() });

@@ -118,7 +118,7 @@ impl PeerClient {
     }
 
     /// Uses new connections, which authenticate with renewed certificates, for later requests.
-    pub fn reconnect(&self) {
+    pub(crate) fn reconnect(&self) {
         self.0.remotes.lock().values().for_each(|remote| remote.reconnect());
     }
 
@@ -161,7 +161,7 @@ impl PeerClient {
     }
 
     /// Exchanges addresses of servers with the one at `address`.
-    pub async fn hello(&self, address: &str) -> Result<(), Undelivered> {
+    pub(crate) async fn hello(&self, address: &str) -> Result<(), Undelivered> {
         let answer = self.post_to(address, HELLO, Bytes::new(), MESSAGES_TIMEOUT).await?;
         let members: Vec<Member> = serde_json::from_slice(&answer).unwrap_or_default();
         members.into_iter().for_each(|member| self.0.directory.learn(member));

@@ -22,11 +22,11 @@ pub use watch::watch;
 
 /// Endpoints for administrators and for the other servers.
 pub const PATH: &str = "/v1-skiff/encryption";
-pub const KEYS: &str = "/v1-skiff/encryption/keys";
-pub const REWRITE: &str = "/v1-skiff/encryption/rewrite";
-pub const VIEW: &str = "/v1-skiff/encryption/view";
+pub(crate) const KEYS: &str = "/v1-skiff/encryption/keys";
+pub(crate) const REWRITE: &str = "/v1-skiff/encryption/rewrite";
+pub(crate) const VIEW: &str = "/v1-skiff/encryption/view";
 /// Key file in the server's directory.
-pub const FILE: &str = "encryption-keys.json";
+pub(crate) const FILE: &str = "encryption-keys.json";
 
 /// A change of the encryption settings.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -90,7 +90,7 @@ impl Encryption {
     }
 
     /// Gives new data a new key, if skiff generates the keys. A server that is down gets the key when it returns.
-    pub async fn rotate_generated_key(&self) -> Result<(), Status> {
+    pub(crate) async fn rotate_generated_key(&self) -> Result<(), Status> {
         match self.keyring.rotate(now_secs()) {
             Ok(()) => drop(self.exchange().await),
             Err(EncryptionError::Configured | EncryptionError::Disabled) => (),
@@ -111,7 +111,7 @@ impl Encryption {
     }
 
     /// Handles a request of another server.
-    pub async fn answer_server(&self, path: &str, body: &[u8]) -> Result<Reply, Status> {
+    pub(crate) async fn answer_server(&self, path: &str, body: &[u8]) -> Result<Reply, Status> {
         match path {
             KEYS => {
                 self.adopt(body).map_err(Status::bad_request)?;

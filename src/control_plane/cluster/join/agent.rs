@@ -93,19 +93,19 @@ impl AgentCredentials {
     }
 
     /// Expiry of the first certificate.
-    pub fn ends_secs(&self) -> i64 {
+    pub(crate) fn ends_secs(&self) -> i64 {
         self.all().map(|current| current.ends_secs()).into_iter().min().unwrap_or_default()
     }
 
     /// Whether the certificates should be renewed now.
-    pub fn is_due(&self, now_secs: i64) -> bool {
+    pub(crate) fn is_due(&self, now_secs: i64) -> bool {
         // Client certificates are valid from the creation of the cluster on. Serving certificates begin later: too late
         // after the clock was set back by years.
         let is_early = self.serving.begins_secs() > now_secs && self.kubelet.begins_secs() <= now_secs;
         is_early || ca::is_due(self.ends_secs(), self.authorities_end_secs, now_secs)
     }
 
-    pub fn count_failure(&self) {
+    pub(crate) fn count_failure(&self) {
         self.all().into_iter().for_each(|current| current.count_failure());
     }
 }

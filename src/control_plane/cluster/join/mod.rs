@@ -7,7 +7,7 @@
 //! lifetime is left, to renew them. Then the node certificate replaces the token, which may have expired.
 
 pub mod agent;
-pub mod agent_token;
+pub(crate) mod agent_token;
 mod api_names;
 pub(crate) mod name_claim;
 pub mod own_name;
@@ -80,7 +80,7 @@ pub struct InheritedImages {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ClusterNetwork {
+pub(crate) struct ClusterNetwork {
     cluster_cidrs: Vec<IpNet>,
     service_cidrs: Vec<IpNet>,
     node_ports: RangeInclusive<u16>,

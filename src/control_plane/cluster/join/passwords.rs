@@ -25,7 +25,7 @@ const SCRYPT_WAIT_MAX: Duration = Duration::from_secs(5);
 static SCRYPT: Semaphore = Semaphore::const_new(1);
 
 /// The password Secrets of one node name, as of one state of the store.
-pub struct StoredPassword {
+pub(crate) struct StoredPassword {
     node: String,
     secrets: Vec<ObjectRef>,
 }

@@ -204,19 +204,19 @@ impl JoinTokens {
     }
 
     /// If the state is in etcd, replaces the files that starting servers decrypt there with the token.
-    pub async fn share_in_etcd(&self, files: SharedFiles) -> Result<()> {
+    pub(crate) async fn share_in_etcd(&self, files: SharedFiles) -> Result<()> {
         let Some(etcd) = &self.etcd else { return Ok(()) };
         let secret = self.server.load().secret().to_owned();
         datastore::replace_files(etcd, secret, files).await
     }
 
     /// Whether a server that offers this secret may join.
-    pub fn accepts_server(&self, secret: &str) -> bool {
+    pub(crate) fn accepts_server(&self, secret: &str) -> bool {
         self.server.load().accepts_secret(secret)
     }
 
     /// Whether an agent that offers this secret may join. The API server authenticates bootstrap tokens.
-    pub fn accepts_agent(&self, secret: &str) -> bool {
+    pub(crate) fn accepts_agent(&self, secret: &str) -> bool {
         self.accepts_server(secret) || self.agent.accepts(secret)
     }
 }

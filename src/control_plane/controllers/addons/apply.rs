@@ -30,7 +30,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub fn outcome(&self) -> (Outcome, String) {
+    pub(crate) fn outcome(&self) -> (Outcome, String) {
         let conflicts = self.done.iter().filter_map(|(id, action)| match action {
             Action::Conflict(other) => {
                 Some(format!("conflict: {id} is declared differently in {other}, and stays as it is"))

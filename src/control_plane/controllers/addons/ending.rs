@@ -127,7 +127,7 @@ impl Ending {
 
 impl Version {
     /// `before` is the last whole version, or `None` for the first copy of a file.
-    pub fn compare(&self, before: Option<&Self>) -> Wholeness {
+    pub(crate) fn compare(&self, before: Option<&Self>) -> Wholeness {
         let now = &self.ending;
         let has_new_length = before.is_none_or(|before| before.ending.bytes != now.bytes);
         let ends_with_block = has_new_length && now.bytes.is_multiple_of(PAGE_BYTES);

@@ -100,7 +100,7 @@ impl Files {
     }
 
     /// Why the file is skipped, if it is.
-    pub fn skip_reason(&self, source: &str) -> Option<String> {
+    pub(crate) fn skip_reason(&self, source: &str) -> Option<String> {
         if self.folder.is_skipped(source) {
             return Some(format!("{source}.skip exists"));
         }
@@ -132,12 +132,12 @@ impl Files {
         }
     }
 
-    pub fn is_doubtful(&self, source: &str) -> bool {
+    pub(crate) fn is_doubtful(&self, source: &str) -> bool {
         self.manifests.get(source).is_some_and(|manifest| manifest.is_doubtful)
     }
 
     /// The files to apply, ordered by their paths.
-    pub fn valid(&self) -> impl Iterator<Item = (&String, &Manifest)> {
+    pub(crate) fn valid(&self) -> impl Iterator<Item = (&String, &Manifest)> {
         self.manifests.iter().filter(|(source, _)| self.skip_reason(source).is_none())
     }
 }

@@ -89,7 +89,7 @@ struct TooLarge;
 
 impl Folder {
     /// Blocks. Takes the content of untouched files from `previous`.
-    pub fn scan(root: &Path, marker: &Path, previous: &Self, reread: Reread) -> Self {
+    pub(crate) fn scan(root: &Path, marker: &Path, previous: &Self, reread: Reread) -> Self {
         let mut scan = Scan { previous, reread, found: Self::default(), entries: 0, ancestors: Vec::new() };
 
         let listed = match root.metadata() {
@@ -111,7 +111,7 @@ impl Folder {
     }
 
     /// Adds the enabled packaged manifests, and leaves out the disabled ones: the folder may be read-only, or mirror a repository.
-    pub fn with_packaged(mut self, root: &Path, packaged: &[Packaged], previous: &Self) -> Self {
+    pub(crate) fn with_packaged(mut self, root: &Path, packaged: &[Packaged], previous: &Self) -> Self {
         // The skip markers of a folder that cannot be listed are unknown.
         if self.obstacles.contains_key("") {
             return self;
@@ -132,7 +132,7 @@ impl Folder {
     }
 
     /// Counts each dangling link as an unreadable file, unless it `has_led_to` manifests, whose Addons report it then.
-    pub fn with_unknown_links(mut self, root: &Path, has_led_to: impl Fn(&str) -> bool) -> Self {
+    pub(crate) fn with_unknown_links(mut self, root: &Path, has_led_to: impl Fn(&str) -> bool) -> Self {
         let room = FILES_MAX.saturating_sub(self.files.len());
         for link in self.dangling.iter().filter(|link| !has_led_to(link)).take(room) {
             let why = self.obstacles.get(link).cloned().unwrap_or_default();
@@ -142,16 +142,16 @@ impl Folder {
     }
 
     /// Whether the manifests folder itself exists and could be listed.
-    pub fn is_listed(&self) -> bool {
+    pub(crate) fn is_listed(&self) -> bool {
         self.listed.contains("")
     }
 
-    pub fn is_skipped(&self, source: &str) -> bool {
+    pub(crate) fn is_skipped(&self, source: &str) -> bool {
         self.skipped.contains(source)
     }
 
     /// Why `source` is not among the files.
-    pub fn absence(&self, source: &str) -> Absence<'_> {
+    pub(crate) fn absence(&self, source: &str) -> Absence<'_> {
         let mut folders = Path::new(source).ancestors().skip(1).filter_map(Path::to_str).peekable();
         let has_folder = folders.peek().is_some_and(|parent| self.listed.contains(*parent));
 

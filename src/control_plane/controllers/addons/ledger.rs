@@ -69,12 +69,12 @@ impl Ledger {
     }
 
     /// The name contains the ID because servers may share a folder.
-    pub fn marker_name(&self) -> String {
+    pub(crate) fn marker_name(&self) -> String {
         format!(".skiff-{}", self.id)
     }
 
     /// Whether the scanned folder is another one than the objects were applied from.
-    pub fn is_folder_replaced(&self, files: &Files) -> bool {
+    pub(crate) fn is_folder_replaced(&self, files: &Files) -> bool {
         files.folder.is_listed() && files.folder.marker.as_ref() != Some(&self.marker)
     }
 
@@ -129,7 +129,7 @@ impl Ledger {
         removed
     }
 
-    pub fn wholeness(&self, source: &str, version: &Version) -> Wholeness {
+    pub(crate) fn wholeness(&self, source: &str, version: &Version) -> Wholeness {
         let before = self.versions.get(source);
         // Releases up to 0.4 have applied files without noting their versions.
         if before.is_none() && self.objects.values().any(|applied| applied.source == source) {
@@ -139,12 +139,12 @@ impl Ledger {
     }
 
     /// Whether objects were applied from files below this subfolder.
-    pub fn has_sources_in(&self, folder: &str) -> bool {
+    pub(crate) fn has_sources_in(&self, folder: &str) -> bool {
         self.objects.values().any(|applied| Path::new(&applied.source).starts_with(folder))
     }
 
     /// The objects of each file.
-    pub fn by_source(&self) -> BTreeMap<&str, Vec<&ObjectId>> {
+    pub(crate) fn by_source(&self) -> BTreeMap<&str, Vec<&ObjectId>> {
         let mut sources: BTreeMap<&str, Vec<&ObjectId>> = BTreeMap::new();
         for (id, applied) in &self.objects {
             sources.entry(&applied.source).or_default().push(id);

@@ -43,12 +43,12 @@ impl ObjectId {
         self.api_version.split_once('/').map_or("", |(group, _)| group)
     }
 
-    pub fn is_a(&self, kind: &Kind) -> bool {
+    pub(crate) fn is_a(&self, kind: &Kind) -> bool {
         self.group() == kind.group && self.kind == kind.kind
     }
 
     /// The command with which a user deletes the object.
-    pub fn delete_command(&self) -> String {
+    pub(crate) fn delete_command(&self) -> String {
         let resource = format!("{}.{}", self.kind.to_ascii_lowercase(), self.group());
         let command = format!("kubectl delete {} {}", resource.trim_end_matches('.'), self.name);
         if self.namespace.is_empty() { command } else { format!("{command} -n {}", self.namespace) }
@@ -61,17 +61,17 @@ impl ObjectId {
 
 impl Resolver {
     /// The object's kind in the version that it names.
-    pub fn exact(&self, id: &ObjectId) -> Option<Kind> {
+    pub(crate) fn exact(&self, id: &ObjectId) -> Option<Kind> {
         (self.kinds)(&id.api_version, &id.kind)
     }
 
     /// The object's kind in any served version.
-    pub fn any_version(&self, id: &ObjectId) -> Option<Kind> {
+    pub(crate) fn any_version(&self, id: &ObjectId) -> Option<Kind> {
         self.exact(id).or_else(|| self.snapshot.kind_named(&id.api_version, &id.kind).cloned())
     }
 
     /// Sets the namespace in which the API server stores the object.
-    pub fn normalize(&self, mut id: ObjectId) -> ObjectId {
+    pub(crate) fn normalize(&self, mut id: ObjectId) -> ObjectId {
         match self.any_version(&id) {
             Some(kind) if !kind.namespaced => id.namespace.clear(),
             Some(_) if id.namespace.is_empty() => id.namespace = "default".to_owned(),

@@ -105,7 +105,7 @@ impl Record {
     }
 
     /// Replaces the spec and the status of `addon`.
-    pub fn write_to(&self, addon: &mut Tree) {
+    pub(crate) fn write_to(&self, addon: &mut Tree) {
         let entries_with = |objects: &BTreeMap<ObjectId, String>, field: &str| -> Vec<Tree> {
             let entry = |(id, value): (&ObjectId, &String)| {
                 let mut entry = to_tree(id);
@@ -138,7 +138,7 @@ impl Record {
     }
 
     /// Whether nothing is left to tell about the file.
-    pub fn is_obsolete(&self) -> bool {
+    pub(crate) fn is_obsolete(&self) -> bool {
         self.outcome == Outcome::Removed && self.objects.is_empty() && self.removed.is_empty() && self.kept.is_empty()
     }
 }

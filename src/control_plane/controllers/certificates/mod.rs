@@ -3,8 +3,8 @@
 //! A request that violates its signer's rules is marked as failed, once. [`approve`] auto-approves requests, and
 //! [`clean`] deletes old ones.
 
-pub mod approve;
-pub mod clean;
+pub(crate) mod approve;
+pub(crate) mod clean;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

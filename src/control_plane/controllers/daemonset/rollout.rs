@@ -22,7 +22,7 @@ impl Rollout<'_> {
     ///
     /// Its hash does not show that if revisions were lost, or the API has gained a default. Then the generation of the
     /// template does, unless the pod is from an earlier set, which has counted its own.
-    pub fn is_new(&self, pod: &ObjectView<Pod>) -> bool {
+    pub(crate) fn is_new(&self, pod: &ObjectView<Pod>) -> bool {
         let generation = self.set.meta().annotation(GENERATION_ANNOTATION);
         let has_generation = generation.is_some() && pod.meta().label(GENERATION_LABEL) == generation;
         let is_own = pod.meta().creation_timestamp >= self.set.meta().creation_timestamp;
@@ -34,7 +34,7 @@ impl Rollout<'_> {
         is_available(pod, self.set.spec.min_ready_seconds, self.snap.now())
     }
 
-    pub fn may_surge(&self) -> bool {
+    pub(crate) fn may_surge(&self) -> bool {
         self.surge(1) > 0
     }
 
@@ -53,7 +53,7 @@ impl Rollout<'_> {
 
     /// The excess pods on a node: all but the oldest. With `maxSurge`, the oldest of each template stays until the new
     /// pod is available or the old one is not ready.
-    pub fn excess<'p>(&self, alive: &[&'p ObjectView<Pod>]) -> Vec<&'p ObjectView<Pod>> {
+    pub(crate) fn excess<'p>(&self, alive: &[&'p ObjectView<Pod>]) -> Vec<&'p ObjectView<Pod>> {
         let sorted = oldest_first(alive);
         if !self.may_surge() {
             return sorted.into_iter().skip(1).collect();

@@ -72,11 +72,11 @@ impl<'a> Rollout<'a> {
     }
 
     /// How many pods the deployment wants.
-    pub fn desired(&self) -> i64 {
+    pub(crate) fn desired(&self) -> i64 {
         self.deployment.spec.replicas.unwrap_or(1)
     }
 
-    pub fn has_new(&self) -> bool {
+    pub(crate) fn has_new(&self) -> bool {
         self.new.is_some()
     }
 
@@ -93,7 +93,7 @@ impl<'a> Rollout<'a> {
         (0..self.sets.len()).filter(|index| self.is_old(*index)).collect()
     }
 
-    pub fn old_sets(&self) -> impl Iterator<Item = &ObjectView<ReplicaSet>> {
+    pub(crate) fn old_sets(&self) -> impl Iterator<Item = &ObjectView<ReplicaSet>> {
         self.sets.iter().enumerate().filter(|(index, _)| self.is_old(*index)).map(|(_, sized)| &sized.set)
     }
 
@@ -107,7 +107,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Brings the new set's annotations and `minReadySeconds` up to date.
-    pub fn annotate_new(&mut self) {
+    pub(crate) fn annotate_new(&mut self) {
         let next = self.next_revision();
         let Some(index) = self.new else { return };
         let sized = &mut self.sets[index];
@@ -115,7 +115,7 @@ impl<'a> Rollout<'a> {
         sized.min_ready_seconds = self.deployment.spec.min_ready_seconds;
     }
 
-    pub fn new_name(&self) -> String {
+    pub(crate) fn new_name(&self) -> String {
         let hash = self.hash();
         let name = self.deployment.name();
         let cut = name.len().min(NAME_LEN_MAX - 1 - hash.len());
@@ -189,7 +189,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Deletes the oldest revisions beyond the history limit, if they have no pods.
-    pub fn clean_up(&self, plan: &mut Plan) {
+    pub(crate) fn clean_up(&self, plan: &mut Plan) {
         let Some(limit) = self.deployment.spec.revision_history_limit.filter(|limit| *limit < i64::from(i32::MAX))
         else {
             return;

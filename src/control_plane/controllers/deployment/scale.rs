@@ -10,12 +10,12 @@ impl Rollout<'_> {
     }
 
     /// The resolved `maxSurge`.
-    pub fn max_surge(&self) -> i64 {
+    pub(crate) fn max_surge(&self) -> i64 {
         if self.is_rolling() { self.fenceposts().0 } else { 0 }
     }
 
     /// The resolved `maxUnavailable`.
-    pub fn max_unavailable(&self) -> i64 {
+    pub(crate) fn max_unavailable(&self) -> i64 {
         if !self.is_rolling() || self.desired() == 0 { 0 } else { self.fenceposts().1.min(self.desired()) }
     }
 
@@ -37,7 +37,7 @@ impl Rollout<'_> {
     }
 
     /// The size of a new set that has `current` replicas, within what the surge allows.
-    pub fn new_size(&self, current: i64) -> i64 {
+    pub(crate) fn new_size(&self, current: i64) -> i64 {
         if !self.is_rolling() {
             return self.desired();
         }
@@ -46,7 +46,7 @@ impl Rollout<'_> {
     }
 
     /// Scales the new set towards its full size. Returns whether it changed.
-    pub fn scale_up_new(&mut self) -> bool {
+    pub(crate) fn scale_up_new(&mut self) -> bool {
         let Some(index) = self.new else { return false };
         let current = self.sets[index].replicas;
         let wanted = match current.cmp(&self.desired()) {
@@ -58,7 +58,7 @@ impl Rollout<'_> {
     }
 
     /// Scales old sets down: unavailable pods first, then as far as availability allows. Returns whether any changed.
-    pub fn scale_down_old(&mut self) -> bool {
+    pub(crate) fn scale_down_old(&mut self) -> bool {
         let min_available = self.desired() - self.max_unavailable();
         let new_unavailable = self.new_set().map_or(0, |new| new.replicas - new.set.status.available_replicas);
         let mut removable = self.total() - min_available - new_unavailable;
@@ -90,19 +90,19 @@ impl Rollout<'_> {
         changed
     }
 
-    pub fn scale_down_all_old(&mut self) -> bool {
+    pub(crate) fn scale_down_all_old(&mut self) -> bool {
         self.old().into_iter().filter(|index| self.resize(*index, 0)).count() > 0
     }
 
     /// Whether `spec.replicas` has changed since the sets got their sizes.
-    pub fn was_rescaled(&self) -> bool {
+    pub(crate) fn was_rescaled(&self) -> bool {
         let active = self.sets.iter().filter(|sized| size(&sized.set) > 0);
         active.filter_map(|sized| revision::number(&sized.annotations, revision::DESIRED)).any(|n| n != self.desired())
     }
 
     /// Distributes a replica change over the sets in proportion to their sizes, so that scaling neither speeds up nor
     /// delays a rollout.
-    pub fn scale_proportionally(&mut self) {
+    pub(crate) fn scale_proportionally(&mut self) {
         let mut active: Vec<usize> = (0..self.sets.len()).filter(|index| self.sets[*index].replicas > 0).collect();
         let latest = || self.new.or_else(|| self.old().last().copied());
         if active.len() <= 1 {

@@ -18,7 +18,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub fn pool_missing(kept: &[IpAddr]) -> Self {
+    pub(crate) fn pool_missing(kept: &[IpAddr]) -> Self {
         let message = format!(
             "The Service keeps {}, although the leading server's --servicelb-pool lacks it. For the addresses of the \
              nodes, set the annotation {POOL_ANNOTATION}={NODES_POOL}",
@@ -27,7 +27,7 @@ impl Problem {
         Self { reason: POOL_MISSING.into(), message }
     }
 
-    pub fn in_conditions(conditions: &Conditions) -> Option<Self> {
+    pub(crate) fn in_conditions(conditions: &Conditions) -> Option<Self> {
         conditions.get(PROBLEM_CONDITION).map(|it| Self { reason: it.reason.clone(), message: it.message.clone() })
     }
 }

@@ -116,7 +116,7 @@ impl Config {
     }
 
     /// The base directory for a volume: `wanted`, or a configured one picked by `number`.
-    pub fn base(&self, class: &str, node: &str, wanted: &str, number: u64) -> Result<Base, String> {
+    pub(crate) fn base(&self, class: &str, node: &str, wanted: &str, number: u64) -> Result<Base, String> {
         let nodes = match self.places(class)? {
             VolumePaths::Shared(path) => return Ok(Base { path: path.clone(), is_shared: true }),
             VolumePaths::OnNodes(nodes) => nodes,
@@ -136,7 +136,7 @@ impl Config {
     }
 
     /// The base directories of all classes on a node.
-    pub fn bases(&self, node: &str) -> Vec<Base> {
+    pub(crate) fn bases(&self, node: &str) -> Vec<Base> {
         let mut bases = Vec::new();
         for places in self.by_class.values().chain([&self.all]) {
             match places {
@@ -157,7 +157,7 @@ impl Config {
     }
 
     /// The path with [`BASE_END`] after its base directory, if that is still configured.
-    pub fn mark_base(&self, node: &str, path: &str) -> String {
+    pub(crate) fn mark_base(&self, node: &str, path: &str) -> String {
         let bases = self.bases(node);
         let splits =
             bases.iter().filter_map(|base| Some((&base.path, path.strip_prefix(&base.path)?.strip_prefix('/')?)));

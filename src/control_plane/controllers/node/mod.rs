@@ -1,12 +1,12 @@
 //! Node controllers: health monitoring, pod eviction and pod CIDR allocation.
 
 pub(crate) mod autonomy;
-pub mod eviction;
+pub(crate) mod eviction;
 pub mod failover;
 pub mod ipam;
 pub mod lifecycle;
-pub mod podgc;
+pub(crate) mod podgc;
 pub mod spread;
 mod taints;
-pub mod terminated;
+pub(crate) mod terminated;
 pub mod zones;

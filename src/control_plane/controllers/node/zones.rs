@@ -45,7 +45,7 @@ impl Default for EvictionRates {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Eviction {
+pub(crate) enum Eviction {
     /// The node gets or keeps the taint.
     Now,
     /// Ask again after this time.
@@ -55,7 +55,7 @@ pub enum Eviction {
 }
 
 /// Whether the pods of `node` are to be evicted.
-pub fn eviction(snap: &Snapshot, node: &ObjectView<Node>, rates: &EvictionRates) -> Eviction {
+pub(crate) fn eviction(snap: &Snapshot, node: &ObjectView<Node>, rates: &EvictionRates) -> Eviction {
     if !has_failed(node) {
         return Eviction::No;
     }
@@ -78,12 +78,12 @@ pub fn eviction(snap: &Snapshot, node: &ObjectView<Node>, rates: &EvictionRates)
     }
 }
 
-pub fn ready_nodes(snap: &Snapshot) -> usize {
+pub(crate) fn ready_nodes(snap: &Snapshot) -> usize {
     snap.index(&HEALTH).count(READY)
 }
 
 /// The nodes whose eviction a change of another node can start or stop. In each zone only the first can be next.
-pub fn affected_nodes(snap: &Snapshot, change: &Change) -> Vec<Key> {
+pub(crate) fn affected_nodes(snap: &Snapshot, change: &Change) -> Vec<Key> {
     if change.before.as_ref().map(health) == change.after.as_ref().map(health) {
         return Vec::new();
     }

@@ -4,19 +4,20 @@
 //! `reconcile` with a fresh snapshot, executes the resulting [`Plan`], and holds the key until the cache has observed
 //! the writes. A slow sweep finds the work that no trigger has announced.
 
-pub mod attempts;
+pub(crate) mod attempts;
 mod driver;
 mod execute;
 mod metrics;
 mod observation;
 pub mod plan;
 pub(crate) mod print;
-pub mod purge;
+pub(crate) mod purge;
 mod sweep;
 mod wake;
 
 pub use driver::start;
-pub use plan::{Failure, Plan, StepEvents};
+pub use plan::Plan;
+pub(crate) use plan::{Failure, StepEvents};
 
 use std::sync::Arc;
 

@@ -127,7 +127,7 @@ pub struct StepEvents {
 
 impl StepEvents {
     /// Success and failure events, both recorded on `owner`.
-    pub fn both<V: View>(
+    pub(crate) fn both<V: View>(
         owner: &ObjectView<V>,
         done: (&'static str, impl Into<String>),
         failed: (&'static str, impl Into<String>),
@@ -137,12 +137,12 @@ impl StepEvents {
     }
 
     /// The events of a pod's creation.
-    pub fn pod_created<V: View>(owner: &ObjectView<V>) -> Self {
+    pub(crate) fn pod_created<V: View>(owner: &ObjectView<V>) -> Self {
         Self::both(owner, ("SuccessfulCreate", "Created pod: {}"), ("FailedCreate", "Error creating: {}"))
     }
 
     /// The events of a pod's deletion.
-    pub fn pod_deleted<V: View>(owner: &ObjectView<V>) -> Self {
+    pub(crate) fn pod_deleted<V: View>(owner: &ObjectView<V>) -> Self {
         Self::both(owner, ("SuccessfulDelete", "Deleted pod: {}"), ("FailedDelete", "Error deleting: {}"))
     }
 }
@@ -205,7 +205,7 @@ impl Plan {
         self.steps.push(Step::Create { kind: kind.clone(), object, step_events: None });
     }
 
-    pub fn create_with_events(&mut self, kind: &Kind, object: Tree, step_events: StepEvents) {
+    pub(crate) fn create_with_events(&mut self, kind: &Kind, object: Tree, step_events: StepEvents) {
         self.steps.push(Step::Create { kind: kind.clone(), object, step_events: Some(step_events) });
     }
 
@@ -248,7 +248,7 @@ impl Plan {
         self.steps.push(Step::Patch { kind, key, subresource: "", patch, body, step_events: None });
     }
 
-    pub fn patch_status(&mut self, kind: &Kind, key: &Key, patch: PatchKind, body: Tree) {
+    pub(crate) fn patch_status(&mut self, kind: &Kind, key: &Key, patch: PatchKind, body: Tree) {
         let (kind, key) = (kind.clone(), key.clone());
         self.steps.push(Step::Patch { kind, key, subresource: "status", patch, body, step_events: None });
     }
@@ -301,7 +301,7 @@ impl Plan {
 }
 
 /// The built-in kind that a view reads.
-pub fn kind_of<V: View>() -> &'static Kind {
+pub(crate) fn kind_of<V: View>() -> &'static Kind {
     Kind::built_in(V::RESOURCE).expect("every view reads a built-in resource; a test checks it")
 }
 

@@ -48,7 +48,7 @@ impl Conditions {
     }
 
     /// Replaces the old condition in place. The transition time changes only with the status.
-    pub fn set_in_place(&mut self, mut condition: Condition) {
+    pub(crate) fn set_in_place(&mut self, mut condition: Condition) {
         match self.0.iter_mut().find(|old| old.kind == condition.kind) {
             Some(old) => {
                 if old.status == condition.status {

@@ -82,7 +82,7 @@ impl History {
         self.revisions.iter().find(|revision| revision.name() == name)
     }
 
-    pub fn present(&self) -> Option<&ObjectView<ControllerRevision>> {
+    pub(crate) fn present(&self) -> Option<&ObjectView<ControllerRevision>> {
         self.present.map(|index| &self.revisions[index])
     }
 
@@ -96,7 +96,7 @@ impl History {
 
     /// The hash for the current template's name: `hash_of` the collision count. A name collides if a revision with
     /// another template has it, whoever owns that.
-    pub fn free_hash<V: View>(
+    pub(crate) fn free_hash<V: View>(
         &self,
         snap: &Snapshot,
         owner: &ObjectView<V>,

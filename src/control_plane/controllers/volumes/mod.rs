@@ -3,12 +3,12 @@
 //! A binding has four writes: the volume's `claimRef`, its phase, the claim's `volumeName`, its phase. The [`matcher`] or
 //! the scheduler makes the first for a free volume, and a provisioner for a new one. [`claims`] makes the others.
 
-pub mod attach;
+pub(crate) mod attach;
 pub mod claims;
-pub mod expand;
-pub mod matcher;
-pub mod protection;
-pub mod reclaim;
+pub(crate) mod expand;
+pub(crate) mod matcher;
+pub(crate) mod protection;
+pub(crate) mod reclaim;
 #[cfg(test)]
 mod tests;
 

@@ -72,7 +72,7 @@ impl Default for Args {
 
 impl Args {
     /// Whether the filter for resources leaves this one out. Only extended resources can be ignored.
-    pub fn ignores(&self, resource: &str) -> bool {
+    pub(crate) fn ignores(&self, resource: &str) -> bool {
         extended_group(resource).is_some_and(|group| {
             self.ignored_resources.iter().any(|name| name == resource)
                 || self.ignored_resource_groups.iter().any(|name| name == group)

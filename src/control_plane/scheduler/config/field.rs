@@ -49,7 +49,7 @@ impl<'d> Field<'d> {
         Self { document: self.document, path: format!("{}.{key}", self.path), line, node }
     }
 
-    pub fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         !matches!(self.node.value, Value::Null)
     }
 
@@ -77,12 +77,12 @@ impl<'d> Field<'d> {
         }
     }
 
-    pub fn required_text(&self) -> Result<&'d str> {
+    pub(crate) fn required_text(&self) -> Result<&'d str> {
         Some(self.text()?).filter(|text| !text.is_empty()).ok_or_else(|| self.problem("required"))
     }
 
     /// An empty choice allows the field to be absent.
-    pub fn one_of(&self, choices: &[&str]) -> Result<&'d str> {
+    pub(crate) fn one_of(&self, choices: &[&str]) -> Result<&'d str> {
         let text = self.text()?;
         if choices.contains(&text) {
             return Ok(text);
@@ -115,7 +115,7 @@ impl<'d> Field<'d> {
     }
 
     /// Reports a field that is accepted only so that upstream's files can be used as they are.
-    pub fn ignore(&self, why: &str) {
+    pub(crate) fn ignore(&self, why: &str) {
         if self.is_set() {
             self.warn(format!("has no effect: {why}"));
         }

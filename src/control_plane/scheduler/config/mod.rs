@@ -17,9 +17,10 @@ use self::field::{Document, Field, Result};
 use super::framework::{FILTERS, Filter, SCORES, Score};
 use skiff_base::backoff::Backoff;
 
-pub use args::{Args, Strategy};
-pub use extenders::ExtenderConfig;
-pub use field::Problem;
+pub use args::Args;
+pub(crate) use args::Strategy;
+pub(crate) use extenders::ExtenderConfig;
+pub(crate) use field::Problem;
 
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 /// The limit of weights and times. Sums of weighted scores then cannot overflow.
@@ -130,7 +131,7 @@ impl Config {
 }
 
 impl Profile {
-    pub fn has_filter(&self, name: &str) -> bool {
+    pub(crate) fn has_filter(&self, name: &str) -> bool {
         self.filters.iter().any(|filter| filter.name == name)
     }
 

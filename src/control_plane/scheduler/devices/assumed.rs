@@ -13,7 +13,7 @@ use skiff_object::view::{AllocatedDevice, ResourceClaim};
 pub struct AssumedClaims(HashMap<Key, Vec<AllocatedDevice>>);
 
 impl AssumedClaims {
-    pub fn assume(&mut self, reservations: &[Reservation]) {
+    pub(crate) fn assume(&mut self, reservations: &[Reservation]) {
         for reservation in reservations {
             if let Some(allocation) = &reservation.allocation {
                 self.0.insert(reservation.key.clone(), allocation.devices.clone());
@@ -27,11 +27,11 @@ impl AssumedClaims {
         }
     }
 
-    pub fn begin_deallocation(&mut self, claim: &Key) {
+    pub(crate) fn begin_deallocation(&mut self, claim: &Key) {
         self.0.insert(claim.clone(), Vec::new());
     }
 
-    pub fn end_deallocation(&mut self, claim: &Key) {
+    pub(crate) fn end_deallocation(&mut self, claim: &Key) {
         self.0.remove(claim);
     }
 
@@ -40,7 +40,7 @@ impl AssumedClaims {
     }
 
     /// The devices of the pool that claims have or are about to get. Administrative access takes nothing.
-    pub fn in_use(&self, snap: &Snapshot, pool: PoolId<'_>) -> Vec<AllocatedDevice> {
+    pub(crate) fn in_use(&self, snap: &Snapshot, pool: PoolId<'_>) -> Vec<AllocatedDevice> {
         let is_pending =
             |key: &Key| snap.get::<ResourceClaim>(key).is_none_or(|claim| claim.status.allocation.is_none());
         let takes = |it: &&AllocatedDevice| it.driver == pool.driver && it.pool == pool.pool && !it.admin_access;

@@ -118,7 +118,7 @@ impl NewClaim {
     }
 
     /// The pod's `status.extendedResourceClaimStatus`.
-    pub fn pod_status(&self, pod: &ObjectView<Pod>) -> Tree {
+    pub(crate) fn pod_status(&self, pod: &ObjectView<Pod>) -> Tree {
         let mapping = |it: &RequestMapping| json!({"containerName": it.container_name, "resourceName": it.resource_name, "requestName": it.request_name});
         let mappings: Vec<Tree> = self.mappings.iter().map(mapping).collect();
         json!({"resourceClaimName": claim_key(pod).name(), "requestMappings": mappings})

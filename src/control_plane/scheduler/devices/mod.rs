@@ -3,14 +3,14 @@
 //! All but [`write`] is pure. `docs/development/design/devices.md` has the protocol with the controllers and the
 //! kubelet.
 
-pub mod allocation;
-pub mod assumed;
+pub(crate) mod allocation;
+pub(crate) mod assumed;
 mod capacity;
-pub mod extended;
+pub(crate) mod extended;
 mod pools;
-pub mod readiness;
-pub mod requests;
-pub mod search;
+pub(crate) mod readiness;
+pub(crate) mod requests;
+pub(crate) mod search;
 #[cfg(test)]
 mod tests;
 pub mod write;

@@ -108,7 +108,7 @@ impl Pool {
         PoolId { driver: &self.driver, pool: &self.name }
     }
 
-    pub fn offers<'a>(&'a self, node: &'a ObjectView<Node>) -> impl Iterator<Item = Offer<'a>> {
+    pub(crate) fn offers<'a>(&'a self, node: &'a ObjectView<Node>) -> impl Iterator<Item = Offer<'a>> {
         let slices = self.slices.iter().filter(|_| self.state == PoolState::Usable);
         let offers = slices.flat_map(move |slice| {
             let offer = move |device| Offer { pool: self, device, reach: Reach::of_device(&slice.spec, device) };
@@ -117,7 +117,7 @@ impl Pool {
         offers.filter(|offer| offer.reach.includes(node))
     }
 
-    pub fn counter_left(&self, set: &str, counter: &str) -> Quantity {
+    pub(crate) fn counter_left(&self, set: &str, counter: &str) -> Quantity {
         self.counters_left.get(set).and_then(|set| set.get(counter)).copied().unwrap_or(Quantity::ZERO)
     }
 

@@ -84,13 +84,13 @@ impl Alternative {
     }
 
     /// Whether a constraint or configuration with this list of requests applies.
-    pub fn is_among(&self, names: &[String]) -> bool {
+    pub(crate) fn is_among(&self, names: &[String]) -> bool {
         let parent = self.name.split_once('/').map(|(parent, _)| parent);
         names.is_empty() || names.iter().any(|name| *name == self.name || Some(name.as_str()) == parent)
     }
 
     /// Whether the device is of the kind that is asked for, whoever has it now.
-    pub fn selects(&self, offer: &Offer<'_>, budget: &Budget) -> Result<bool, AllocationError> {
+    pub(crate) fn selects(&self, offer: &Offer<'_>, budget: &Budget) -> Result<bool, AllocationError> {
         if !self.selectors.is_empty() {
             let vars = BTreeMap::from([("device".to_owned(), Value::device(&offer.pool.driver, offer.device))]);
             let env = Env { vars, ..Env::default() };
@@ -108,7 +108,7 @@ impl Alternative {
     }
 
     /// Whether other claims and the taints leave the device to this request.
-    pub fn may_take(&self, offer: &Offer<'_>, rules: &[ObjectView<DeviceTaintRule>]) -> bool {
+    pub(crate) fn may_take(&self, offer: &Offer<'_>, rules: &[ObjectView<DeviceTaintRule>]) -> bool {
         // A device that has shares stays shared, also if its driver no longer allows that.
         let is_taken = offer.used().is_some_and(|used| used.is_exclusive || !offer.device.allow_multiple_allocations);
 

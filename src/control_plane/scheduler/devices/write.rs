@@ -103,7 +103,7 @@ impl Writer<'_> {
     }
 
     /// Frees the claim, unless it has changed. One for the pod's extended resources is deleted too.
-    pub async fn deallocate(&self, pod: &ObjectView<Pod>, claim: &Claim) -> Result<(), Status> {
+    pub(crate) async fn deallocate(&self, pod: &ObjectView<Pod>, claim: &Claim) -> Result<(), Status> {
         let mut object = claim.object().tree();
         object.set("status", json!({}));
         self.cached(self.client.update_status(&RESOURCE_CLAIM, object).await?).await;

@@ -90,18 +90,18 @@ impl PodDevices {
     }
 
     /// Whether a claim stands in for the resource on this node, because no device plugin offers it.
-    pub fn provides(&self, resource: &str, info: &NodeInfo) -> bool {
+    pub(crate) fn provides(&self, resource: &str, info: &NodeInfo) -> bool {
         let has_plugin = info.allocatable.others.get(resource).is_some_and(|count| *count > 0);
         !has_plugin && self.extended.iter().any(|backed| backed.resource == resource)
     }
 
-    pub fn reservations(&self, attempt: &CycleState, info: &NodeInfo) -> Outcome {
+    pub(crate) fn reservations(&self, attempt: &CycleState, info: &NodeInfo) -> Outcome {
         let mut found = self.found.borrow_mut();
         found.entry(info.name.clone()).or_insert_with(|| self.search(attempt, info)).clone()
     }
 
     /// A selector that fails on one node is a mistake, which placing the pod on another would hide.
-    pub fn selector_error(&self) -> Option<Rejection> {
+    pub(crate) fn selector_error(&self) -> Option<Rejection> {
         let found = self.found.borrow();
         let errors = found.values().filter_map(|outcome| outcome.as_ref().err());
         let message =

@@ -118,7 +118,7 @@ impl PodClaims {
     }
 
     /// How each unbound claim gets a volume on the node.
-    pub fn bindings(&self, cluster: &Cluster, node: &ObjectView<Node>) -> Result<Vec<Binding>, Refusal> {
+    pub(crate) fn bindings(&self, cluster: &Cluster, node: &ObjectView<Node>) -> Result<Vec<Binding>, Refusal> {
         let mut bindings = Vec::new();
         for open in &self.unbound {
             let is_taken = |key: &Key| {

@@ -22,7 +22,7 @@ pub enum Want {
 }
 
 impl Want {
-    pub fn is_met(self, by: Option<Seen>) -> bool {
+    pub(crate) fn is_met(self, by: Option<Seen>) -> bool {
         match self {
             Self::Anything => true,
             Self::Nothing => by.is_none(),
@@ -145,7 +145,7 @@ pub struct Changes(pub BTreeMap<u64, BTreeMap<Name, Option<u64>>>);
 
 impl Changes {
     /// Combines the events of watchers with the responses of writes; they must not contradict each other.
-    pub fn gather<'a>(observed: impl IntoIterator<Item = &'a ObservedEvent>, ops: &[Op]) -> Result<Self, Fault> {
+    pub(crate) fn gather<'a>(observed: impl IntoIterator<Item = &'a ObservedEvent>, ops: &[Op]) -> Result<Self, Fault> {
         let mut changes = Self::default();
         for observed in observed {
             changes.add(observed.revision, &observed.key, observed.value)?;
@@ -190,7 +190,7 @@ impl Changes {
     }
 
     /// Visits the states between changes, oldest first, at each requested revision.
-    pub fn replay(&self, mut revisions: Vec<u64>, mut visit: impl FnMut(u64, &BTreeMap<Name, Seen>)) {
+    pub(crate) fn replay(&self, mut revisions: Vec<u64>, mut visit: impl FnMut(u64, &BTreeMap<Name, Seen>)) {
         revisions.sort_unstable();
         revisions.dedup();
         let mut state = BTreeMap::new();

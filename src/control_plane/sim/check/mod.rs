@@ -4,14 +4,15 @@
 //! - [`order`]: do revisions increase with time, and does every list equal the state at its revision?
 //! - [`watches`]: did every watcher receive each change once, in order and without gaps?
 //! - [`replicas`]: do servers that applied the same entries have the same bytes?
-//! - [`elections`]: does a lease have one holder at a time, and a revision one record?
+//! - `elections`: does a lease have one holder at a time, and a revision one record?
 
-pub mod elections;
+#[cfg(test)]
+pub(crate) mod elections;
 pub mod history;
-pub mod linear;
-pub mod order;
-pub mod replicas;
-pub mod watches;
+pub(crate) mod linear;
+pub(crate) mod order;
+pub(crate) mod replicas;
+pub(crate) mod watches;
 
 use history::{Changes, Fault, Item, Op, Session};
 

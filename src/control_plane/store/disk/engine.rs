@@ -109,7 +109,7 @@ impl Contents {
     }
 
     /// How many of `groups` it lacks.
-    pub fn count_missing(&self, groups: &[Group<'_>]) -> usize {
+    pub(crate) fn count_missing(&self, groups: &[Group<'_>]) -> usize {
         let is_known = |group: &&Group<'_>| {
             self.blocks.get(group.first()).is_some_and(|block| block.fingerprint == group.fingerprint)
         };

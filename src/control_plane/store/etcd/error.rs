@@ -59,7 +59,7 @@ pub enum EtcdErrorKind {
 
 impl EtcdErrorKind {
     /// Whether retrying may help.
-    pub fn is_retriable(self) -> bool {
+    pub(crate) fn is_retriable(self) -> bool {
         matches!(self, Self::Unreachable | Self::Tls | Self::Unavailable | Self::Lost | Self::Full)
     }
 

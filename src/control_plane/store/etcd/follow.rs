@@ -206,7 +206,7 @@ impl Follower {
     }
 
     /// Updates everything but objects; the objects must have been published.
-    pub fn publish_status(&self) {
+    pub(crate) fn publish_status(&self) {
         let state = &self.mirror.state;
         self.metrics.last_index.set(state.revision().0);
         self.metrics.applied_index.set(state.revision().0);

@@ -48,7 +48,7 @@ pub(crate) struct Handle {
 }
 
 impl Handle {
-    pub fn slots() -> Arc<Semaphore> {
+    pub(crate) fn slots() -> Arc<Semaphore> {
         Arc::new(Semaphore::new(IN_FLIGHT_MAX))
     }
 
@@ -164,7 +164,7 @@ impl Handle {
         }
     }
 
-    pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn transfer_leadership(&self) -> Result<(), ProposeError> {
         self.election_backoff.begin();
         self.lease_keeper.resign().await;
         Ok(())

@@ -47,7 +47,7 @@ impl Layout {
         format!("{}/head", self.prefix).into()
     }
 
-    pub fn headroom(&self) -> Bytes {
+    pub(crate) fn headroom(&self) -> Bytes {
         format!("{}/headroom", self.prefix).into()
     }
 

@@ -119,7 +119,7 @@ impl Handle {
     }
 
     /// Requests a leadership transfer; the role shows the result.
-    pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn transfer_leadership(&self) -> Result<(), ProposeError> {
         self.inputs.send(Input::TransferLeadership).await.map_err(|_| ProposeError::Closed)
     }
 

@@ -183,7 +183,7 @@ impl Log {
 
     /// Removes truncated entries from the files: rewrites the remaining ones and deletes all older files. Appends may
     /// continue meanwhile.
-    pub fn scrub(&self) -> Result<(), LogError> {
+    pub(crate) fn scrub(&self) -> Result<(), LogError> {
         let manager = self.engine.purge_manager();
         // raft-engine panics when it cannot write.
         let scrubbed = catch_unwind(AssertUnwindSafe(|| {

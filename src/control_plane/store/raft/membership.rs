@@ -50,7 +50,7 @@ pub struct Members {
 
 impl Members {
     /// A single-member cluster.
-    pub fn alone(id: u64) -> Self {
+    pub(crate) fn alone(id: u64) -> Self {
         Self { voters: vec![id], ..Self::default() }
     }
 

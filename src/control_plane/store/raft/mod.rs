@@ -21,7 +21,6 @@ mod transport;
 pub use driver::RewriteError;
 pub(super) use driver::{Driver, Shared};
 pub(super) use handle::Handle;
-pub use log::LogError;
 pub use membership::{Change, ChangeError, Members};
 pub(super) use peers::Peers;
 pub(super) use queue::Input;

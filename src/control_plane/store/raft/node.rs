@@ -153,7 +153,7 @@ impl Node {
     }
 
     /// Gives other servers priority in elections.
-    pub fn prefer_others(&mut self) {
+    pub(crate) fn prefer_others(&mut self) {
         self.raw.raft.set_priority(-1);
     }
 
@@ -165,7 +165,7 @@ impl Node {
 
     /// Commits the log of a server that was the only member when it was written, up to the entry that adds another
     /// member. The next steps return the entries; returns whether there are any.
-    pub fn commit_alone(&mut self) -> Result<bool, LogError> {
+    pub(crate) fn commit_alone(&mut self) -> Result<bool, LogError> {
         let (committed, last) = (self.raw.raft.raft_log.committed, self.raw.raft.raft_log.last_index());
         let (mut next, mut to) = (committed + 1, committed);
         while to < last && next == to + 1 {
@@ -184,7 +184,7 @@ impl Node {
         [Some(&self.unwritten), self.writing.as_ref()].into_iter().flatten().any(|it| it.installed.is_some())
     }
 
-    pub fn campaign(&mut self) -> Result<(), LogError> {
+    pub(crate) fn campaign(&mut self) -> Result<(), LogError> {
         if self.is_installing() {
             return Ok(());
         }
@@ -225,7 +225,7 @@ impl Node {
     }
 
     /// Handles a message from another server. Invalid messages are dropped as if they were lost.
-    pub fn receive(&mut self, message: Message) {
+    pub(crate) fn receive(&mut self, message: Message) {
         if let Some((term, leader)) = &mut self.ended {
             use MessageType::{MsgAppend, MsgHeartbeat};
             if matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat) && message.term >= *term {
@@ -258,7 +258,7 @@ impl Node {
     }
 
     /// Requests the index up to which all acknowledged writes are; the answer arrives as a read with `context`.
-    pub fn read_index(&mut self, context: u64) {
+    pub(crate) fn read_index(&mut self, context: u64) {
         self.work(|node| node.raw.read_index(context.to_le_bytes().to_vec()));
     }
 
@@ -277,12 +277,12 @@ impl Node {
         self.ended.is_none() && self.raw.raft.state == StateRole::Leader
     }
 
-    pub fn is_transferring(&self) -> bool {
+    pub(crate) fn is_transferring(&self) -> bool {
         self.raw.raft.lead_transferee.is_some()
     }
 
     /// Transfers leadership to the most advanced reachable server among `voters`. This may take a moment or fail.
-    pub fn transfer_leadership(&mut self, voters: &[u64]) {
+    pub(crate) fn transfer_leadership(&mut self, voters: &[u64]) {
         let id = self.raw.raft.id;
         let others = voters.iter().filter(|other| **other != id);
         let known = others.filter_map(|other| Some((self.raw.raft.prs().get(*other)?, *other)));
@@ -293,7 +293,7 @@ impl Node {
     }
 
     /// Appends a membership change; `None` if this node is not the leader or another change is in progress.
-    pub fn propose_change(&mut self, change: &ConfChangeV2) -> Option<Position> {
+    pub(crate) fn propose_change(&mut self, change: &ConfChangeV2) -> Option<Position> {
         if self.raw.raft.has_pending_conf() {
             return None;
         }
@@ -314,12 +314,12 @@ impl Node {
     }
 
     /// Whether Raft waits for a snapshot to send.
-    pub fn wants_offer(&self) -> bool {
+    pub(crate) fn wants_offer(&self) -> bool {
         self.raw.store().wants_offer()
     }
 
     /// Announces a snapshot at `at` with `members` that other servers may fetch, or that there is none.
-    pub fn set_offer(&mut self, offer: Option<(Position, &Members)>) {
+    pub(crate) fn set_offer(&mut self, offer: Option<(Position, &Members)>) {
         let offer = offer.map(|(at, members)| (at, members.to_raft()));
         self.raw.mut_store().set_offer(offer);
     }
@@ -330,7 +330,7 @@ impl Node {
     }
 
     /// Reports that `id` did not accept the snapshot; it will be offered one again.
-    pub fn snapshot_failed(&mut self, id: u64) {
+    pub(crate) fn snapshot_failed(&mut self, id: u64) {
         self.work(|node| node.raw.report_snapshot(id, SnapshotStatus::Failure));
     }
 
@@ -339,7 +339,7 @@ impl Node {
         self.writing.is_none() && !self.unwritten.must_sync && !self.raw.has_ready()
     }
 
-    pub fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
@@ -429,7 +429,7 @@ impl Node {
     }
 
     /// The next batch to write. [`Node::written`] must follow.
-    pub fn start_write(&mut self) -> Option<LogWrite> {
+    pub(crate) fn start_write(&mut self) -> Option<LogWrite> {
         if self.writing.is_some() || !self.unwritten.must_sync {
             return None;
         }

@@ -55,7 +55,7 @@ impl Queue {
         self.waiting.push_back(proposal);
     }
 
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
@@ -79,11 +79,11 @@ impl Queue {
         (entry, replies)
     }
 
-    pub fn proposed(&mut self, position: Position, replies: Vec<Reply>) {
+    pub(crate) fn proposed(&mut self, position: Position, replies: Vec<Reply>) {
         self.proposed.insert((position.index, position.term), replies);
     }
 
-    pub fn is_proposed(&self) -> bool {
+    pub(crate) fn is_proposed(&self) -> bool {
         !self.proposed.is_empty()
     }
 
@@ -104,17 +104,17 @@ impl Queue {
     }
 
     /// A snapshot at `index` was installed: the outcome of proposals up to there is unknown.
-    pub fn overtaken(&mut self, index: u64) {
+    pub(crate) fn overtaken(&mut self, index: u64) {
         let later = self.proposed.split_off(&(index + 1, 0));
         let decided = std::mem::replace(&mut self.proposed, later);
         answer_all(decided.into_values().flatten(), &ProposeError::Unknown);
     }
 
-    pub fn refuse_waiting(&mut self, error: &ProposeError) {
+    pub(crate) fn refuse_waiting(&mut self, error: &ProposeError) {
         answer_all(self.waiting.drain(..).map(|proposal| proposal.reply), error);
     }
 
-    pub fn refuse_proposed(&mut self, error: &ProposeError) {
+    pub(crate) fn refuse_proposed(&mut self, error: &ProposeError) {
         answer_all(std::mem::take(&mut self.proposed).into_values().flatten(), error);
     }
 }

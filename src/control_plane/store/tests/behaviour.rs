@@ -9,6 +9,7 @@ use proptest::prelude::*;
 
 use super::super::mvcc::apply;
 use super::*;
+use crate::state::Position;
 use skiff_object::ObjectRef;
 
 #[derive(Clone, Copy, Debug)]

@@ -102,7 +102,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// A cluster with only the first server.
-    pub async fn founded(seed: u64) -> Self {
+    pub(crate) async fn founded(seed: u64) -> Self {
         Self::with(seed, LogLimits::default(), RingLimits::default()).await
     }
 
@@ -147,7 +147,7 @@ impl Cluster {
         members.wait_for(|members| members.voters.contains(&id)).await.unwrap();
     }
 
-    pub async fn join_witness(&mut self, id: u64) {
+    pub(crate) async fn join_witness(&mut self, id: u64) {
         self.witnesses.insert(id);
         self.join(id).await;
         for (_, store) in self.running() {
@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     /// Starts a server in the directory of `old`. If its data is lost, it rejoins as `id`.
-    pub async fn start_or_rejoin(&mut self, old: u64, id: u64) {
+    pub(crate) async fn start_or_rejoin(&mut self, old: u64, id: u64) {
         self.open(id, self.path(old)).await;
     }
 
@@ -215,12 +215,12 @@ impl Cluster {
         self.net.0.lock().isolated = ids.into_iter().collect();
     }
 
-    pub fn losing(&self, lost_percent: u64, delay_ms_max: u64) {
+    pub(crate) fn losing(&self, lost_percent: u64, delay_ms_max: u64) {
         let mut net = self.net.0.lock();
         (net.lost_percent, net.delay_ms_max) = (lost_percent, delay_ms_max);
     }
 
-    pub fn random_below(&self, bound: u64) -> u64 {
+    pub(crate) fn random_below(&self, bound: u64) -> u64 {
         self.net.0.lock().rand.next_u64() % bound
     }
 

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::*;
+use crate::datadir::DataDirError;
 
 pub(super) fn small_log(options: &mut Options) {
     options.log = LogLimits { bytes: 0, entries: 4 };

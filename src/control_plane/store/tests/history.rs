@@ -4,6 +4,7 @@ use super::super::mvcc::apply;
 use super::super::ring::{Kept, Record};
 use super::super::watch_cache::WatchCache;
 use super::*;
+use crate::state::Position;
 use skiff_base::clock::Clock as _;
 
 /// A watch cache that applies commands without a Raft log.

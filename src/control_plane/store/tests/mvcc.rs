@@ -4,6 +4,7 @@ use expect_test::{Expect as Golden, expect};
 
 use super::super::mvcc::apply;
 use super::*;
+use crate::state::Position;
 
 /// Applies the lines to an empty state in term 1, and checks the outcomes and the final state.
 fn check(lines: &str, golden: Golden) {

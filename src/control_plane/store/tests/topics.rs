@@ -7,8 +7,9 @@ use crate::event::Event;
 use crate::fan_out::TURN_LEN;
 use crate::queue::{HELD_BYTES_MAX, KEPT_EVENTS};
 use crate::ring::Record;
+use crate::state::Position;
 use crate::watch_cache::WatchCache;
-use crate::{KeyRange, Position, RingLimits, State, Topic, Watch, WatchEnd};
+use crate::{KeyRange, RingLimits, State, Topic, Watch, WatchEnd};
 use skiff_object::{GroupResource, Key, Object, Revision};
 
 struct Cluster {

@@ -14,7 +14,7 @@ use skiff_pod::totals::{self, amount};
 use skiff_pod::totals::{SHARES_MIN, millis, whole};
 
 /// The period of the CPU quota.
-pub const PERIOD_US: i64 = 100_000;
+pub(crate) const PERIOD_US: i64 = 100_000;
 const QUOTA_US_MIN: i64 = 1_000;
 /// The kernel refuses more.
 const QUOTA_US_MAX: i64 = (1 << 44) - 1;
@@ -63,7 +63,7 @@ pub struct LimitPolicy {
     pub allows_swap: bool,
 }
 
-pub fn cpu_shares(millis: i64) -> i64 {
+pub(crate) fn cpu_shares(millis: i64) -> i64 {
     (millis.saturating_mul(1024) / 1000).clamp(SHARES_MIN, SHARES_MAX)
 }
 
@@ -72,7 +72,7 @@ fn cpu_quota_us(millis: i64) -> i64 {
 }
 
 /// The CRI resources of a container. Pod-level limits apply where the container has none.
-pub fn of_container(
+pub(crate) fn of_container(
     pod: &NodePod,
     container: &Container,
     memory_capacity: i64,

@@ -70,7 +70,7 @@ impl Hierarchy {
         Some(Self::Split(split))
     }
 
-    pub fn is_unified(&self) -> bool {
+    pub(crate) fn is_unified(&self) -> bool {
         matches!(self, Self::Unified(_))
     }
 
@@ -83,7 +83,7 @@ impl Hierarchy {
         Some(mount.join(path.trim_start_matches('/')))
     }
 
-    pub fn has_controller(&self, controller: &str) -> bool {
+    pub(crate) fn has_controller(&self, controller: &str) -> bool {
         match self {
             Self::Split(mounts) => mounts.iter().any(|(name, _)| name == controller),
             Self::Unified(mount) => fs::read_to_string(mount.join("cgroup.controllers"))
@@ -92,7 +92,7 @@ impl Hierarchy {
     }
 
     /// Whether swap accounting is enabled. `own` is the cgroup of this process, since the root has no limit files.
-    pub fn limits_swap(&self, own: &str) -> bool {
+    pub(crate) fn limits_swap(&self, own: &str) -> bool {
         let file = if self.is_unified() { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" };
         self.dir("memory", if self.is_unified() { own } else { "" }).is_some_and(|dir| dir.join(file).exists())
     }

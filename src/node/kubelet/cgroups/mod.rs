@@ -3,6 +3,6 @@
 pub mod amounts;
 pub(crate) mod freezer;
 pub mod guardian;
-pub mod hierarchy;
+pub(crate) mod hierarchy;
 pub(crate) mod systemd;
 pub mod tree;

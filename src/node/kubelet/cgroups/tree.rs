@@ -63,7 +63,7 @@ impl Cgroups {
         })
     }
 
-    pub fn hierarchy(&self) -> &Hierarchy {
+    pub(crate) fn hierarchy(&self) -> &Hierarchy {
         &self.hierarchy
     }
 
@@ -75,12 +75,12 @@ impl Cgroups {
         self.driver
     }
 
-    pub fn features(&self) -> &CgroupFeatures {
+    pub(crate) fn features(&self) -> &CgroupFeatures {
         &self.features
     }
 
     /// The cgroup that contains all pods.
-    pub fn root_path(&self) -> String {
+    pub(crate) fn root_path(&self) -> String {
         self.path(&[])
     }
 
@@ -90,7 +90,7 @@ impl Cgroups {
     }
 
     /// The pod's cgroup, as the sandbox's `cgroup_parent`. Pods keep the cgroup of the driver they were started with.
-    pub fn pod_path(&self, uid: &str, class: QosClass) -> String {
+    pub(crate) fn pod_path(&self, uid: &str, class: QosClass) -> String {
         let plain = self.plain_pod_path(uid, class);
         let exists = || self.hierarchy.dir("memory", &plain).is_some_and(|dir| dir.exists());
         if exists() { plain } else { self.new_pod_path(uid, class) }
@@ -110,7 +110,7 @@ impl Cgroups {
     }
 
     /// The container's cgroup, as `runtime` names it.
-    pub fn container_path(&self, runtime: &str, pod: &str, id: &str) -> String {
+    pub(crate) fn container_path(&self, runtime: &str, pod: &str, id: &str) -> String {
         match (runtime, is_slice(pod)) {
             ("cri-o", true) => format!("{pod}/crio-{id}.scope"),
             ("cri-o", false) => format!("{pod}/crio-{id}"),
@@ -134,13 +134,18 @@ impl Cgroups {
     }
 
     /// Sets the CPU shares of the burstable QoS cgroup.
-    pub async fn share_with_burstable(&self, cpu_shares: i64) -> Result<(), CgroupError> {
+    pub(crate) async fn share_with_burstable(&self, cpu_shares: i64) -> Result<(), CgroupError> {
         let config = ResourceConfig { cpu_shares: Some(cpu_shares), ..ResourceConfig::default() };
         self.apply(&self.path(&["burstable"]), &config).await
     }
 
     /// Creates the cgroup of a pod without containers.
-    pub async fn make_pod(&self, uid: &str, class: QosClass, config: &ResourceConfig) -> Result<(), CgroupError> {
+    pub(crate) async fn make_pod(
+        &self,
+        uid: &str,
+        class: QosClass,
+        config: &ResourceConfig,
+    ) -> Result<(), CgroupError> {
         let _timer = CGROUP_SECONDS.timer(&["create"]);
         let plain = self.plain_pod_path(uid, class);
         if plain != self.new_pod_path(uid, class) {
@@ -150,7 +155,12 @@ impl Cgroups {
     }
 
     /// Updates the limits of a pod.
-    pub async fn apply_pod(&self, uid: &str, class: QosClass, config: &ResourceConfig) -> Result<(), CgroupError> {
+    pub(crate) async fn apply_pod(
+        &self,
+        uid: &str,
+        class: QosClass,
+        config: &ResourceConfig,
+    ) -> Result<(), CgroupError> {
         let _timer = CGROUP_SECONDS.timer(&["update"]);
         self.apply(&self.pod_path(uid, class), config).await
     }
@@ -167,7 +177,7 @@ impl Cgroups {
     }
 
     /// Removes the cgroup of a pod, in whatever QoS cgroup it is, unless it contains processes.
-    pub async fn remove_pod(&self, uid: &str) {
+    pub(crate) async fn remove_pod(&self, uid: &str) {
         let _timer = CGROUP_SECONDS.timer(&["destroy"]);
         for class in CLASSES {
             let path = self.new_pod_path(uid, class);

@@ -13,7 +13,7 @@ use skiff_cri::client::CriResult;
 use skiff_pod::spec::NodePod;
 
 /// CPUs are assigned like the devices of this resource.
-pub const RESOURCE: &str = "cpu";
+pub(crate) const RESOURCE: &str = "cpu";
 const SYSFS: &str = "/sys/devices/system/cpu";
 /// Far more than Linux supports.
 const ID_MAX: u32 = 1 << 16;
@@ -75,7 +75,7 @@ impl Cpus {
         cpus
     }
 
-    pub fn assignable(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn assignable(&self) -> impl Iterator<Item = u32> {
         self.cores.iter().flatten().copied().filter(|id| !self.reserved.contains(id))
     }
 
@@ -106,7 +106,7 @@ impl Cpus {
 }
 
 /// Whether the static policy gives a container of the pod CPUs of its own.
-pub fn pins(pod: &NodePod) -> bool {
+pub(crate) fn pins(pod: &NodePod) -> bool {
     pod.all_containers().any(|(_, container)| super::needs::exclusive_cpus(pod, container) > 0)
 }
 

@@ -4,14 +4,14 @@
 //! before its plugin.
 
 pub mod access;
-pub mod assign;
+pub(crate) mod assign;
 pub mod cpus;
 pub mod host;
 mod needs;
 pub mod plugins;
-pub mod pod_resources;
+pub(crate) mod pod_resources;
 pub mod proto;
-pub mod records;
+pub(crate) mod records;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ impl Resource {
 }
 
 /// Whether a container that asks for the resource must not start without devices.
-pub fn is_device(ctx: &Context, name: &str) -> bool {
+pub(crate) fn is_device(ctx: &Context, name: &str) -> bool {
     let is_annotated = || {
         let snap = ctx.cache.snapshot();
         let node = snap.object(&NODE.key("", &ctx.config.node_name));
@@ -76,7 +76,7 @@ pub fn is_device(ctx: &Context, name: &str) -> bool {
 }
 
 /// Writes the amounts into the Node. A resource that has gone stays with none, so that pods keep waiting for it.
-pub fn advertise(resources: &Resources, node: &mut Tree) {
+pub(crate) fn advertise(resources: &Resources, node: &mut Tree) {
     let annotation = node.map("metadata.annotations").and_then(|all| all.get(ANNOTATION)?.as_str()).unwrap_or_default();
     let earlier = annotation.split(',').filter(|name| name.contains('/')).map(str::to_owned);
     let names: BTreeSet<String> = earlier.chain(resources.keys().cloned()).collect();
@@ -110,7 +110,7 @@ pub fn health(resources: &Resources, granted: &Granted) -> Vec<Tree> {
 }
 
 /// Whether a host device of the container was unplugged or has other nodes now. Its old numbers may go to any other device.
-pub fn is_outdated(resources: &Resources, granted: &Granted) -> bool {
+pub(crate) fn is_outdated(resources: &Resources, granted: &Granted) -> bool {
     !granted.nodes.is_empty() && granted.nodes != host::identities(resources, &granted.ids)
 }
 

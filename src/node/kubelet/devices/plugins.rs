@@ -34,7 +34,7 @@ pub struct Plugin {
     options: PluginOptions,
 }
 
-pub fn dir(ctx: &Context) -> PathBuf {
+pub(crate) fn dir(ctx: &Context) -> PathBuf {
     ctx.paths.kubelet.join("device-plugins")
 }
 
@@ -69,7 +69,12 @@ impl server::Service for Registration<'_> {
 }
 
 /// The plugin replaces an earlier one for the same resource.
-pub async fn register(ctx: &Context, socket: &Path, name: &str, versions: &[String]) -> Result<(), RegisterError> {
+pub(crate) async fn register(
+    ctx: &Context,
+    socket: &Path,
+    name: &str,
+    versions: &[String],
+) -> Result<(), RegisterError> {
     if !versions.iter().any(|version| version == VERSION) {
         return Err(RegisterError::Version(versions.to_vec(), VERSION));
     }
@@ -104,7 +109,7 @@ pub async fn register(ctx: &Context, socket: &Path, name: &str, versions: &[Stri
     Ok(())
 }
 
-pub fn is_extended_resource(name: &str) -> bool {
+pub(crate) fn is_extended_resource(name: &str) -> bool {
     let is_reserved = name.contains("kubernetes.io/") || name.starts_with("requests.");
     name.contains('/') && !is_reserved && skiff_object::names::is_qualified_name(name).is_empty()
 }
@@ -185,7 +190,7 @@ impl Plugin {
         Ok(answer.containers.into_iter().next())
     }
 
-    pub async fn pre_start(&self, ids: &[String]) -> Result<(), CallError> {
+    pub(crate) async fn pre_start(&self, ids: &[String]) -> Result<(), CallError> {
         if self.options.pre_start_required {
             let method = "/v1beta1.DevicePlugin/PreStartContainer";
             self.connection.call::<_, Empty>(method, DeviceIds { ids: ids.to_vec() }, CALL_TIMEOUT).await?;

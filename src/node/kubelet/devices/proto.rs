@@ -13,7 +13,7 @@ pub struct RegisterRequest {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct PluginOptions {
+pub(crate) struct PluginOptions {
     #[prost(bool, tag = "1")]
     pub pre_start_required: bool,
     #[prost(bool, tag = "2")]
@@ -63,7 +63,7 @@ pub struct ContainerIds {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct PreferenceRequest {
+pub(crate) struct PreferenceRequest {
     #[prost(message, repeated, tag = "1")]
     pub containers: Vec<Choice>,
 }
@@ -197,7 +197,7 @@ pub struct ResourceDevices {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct AllocatableResources {
+pub(crate) struct AllocatableResources {
     #[prost(message, repeated, tag = "1")]
     pub devices: Vec<ResourceDevices>,
     #[prost(int64, repeated, tag = "2")]

@@ -95,7 +95,7 @@ impl Holders {
     }
 
     /// Those of all pods but `except`.
-    pub fn taken(&self, resource: &str, except: &str) -> BTreeSet<&String> {
+    pub(crate) fn taken(&self, resource: &str, except: &str) -> BTreeSet<&String> {
         let reserved = self.assignments.iter().filter(|(uid, _)| *uid != except).flat_map(|(_, all)| all);
         let reserved = reserved.filter(|assignment| assignment.resource == resource).flat_map(|it| &it.ids);
         let used = self.live.iter().filter(|live| live.pod_uid != except).filter_map(|it| it.granted.ids.get(resource));

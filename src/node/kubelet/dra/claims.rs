@@ -70,11 +70,11 @@ pub async fn prepare(ctx: &Context, pod: &NodePod) -> Result<Vec<Record>, ClaimE
 }
 
 /// Whether [`unprepare`] has something to do.
-pub fn has_any(ctx: &Context, uid: &str) -> bool {
+pub(crate) fn has_any(ctx: &Context, uid: &str) -> bool {
     ctx.paths.pod(uid).join(records::FILE).exists()
 }
 
-pub async fn unprepare(ctx: &Context, uid: &str) -> Result<(), ClaimError> {
+pub(crate) async fn unprepare(ctx: &Context, uid: &str) -> Result<(), ClaimError> {
     if !has_any(ctx, uid) {
         return Ok(());
     }

@@ -104,7 +104,7 @@ impl Drivers {
     }
 
     /// The names of those that answer.
-    pub fn connected(&self) -> BTreeSet<String> {
+    pub(crate) fn connected(&self) -> BTreeSet<String> {
         self.0.borrow().iter().filter(|driver| driver.is_connected).map(|driver| driver.name.clone()).collect()
     }
 
@@ -121,7 +121,7 @@ impl Drivers {
         outcome(method, claim, result)
     }
 
-    pub async fn unprepare(&self, driver: &str, claim: &ClaimId) -> Result<(), DriverError> {
+    pub(crate) async fn unprepare(&self, driver: &str, claim: &ClaimId) -> Result<(), DriverError> {
         let method = "NodeUnprepareResources";
         let mut response: UnprepareResponse = self.call(driver, method, |service| service.unprepare, claim).await?;
         outcome(method, claim, response.claims.remove(&claim.uid).map(|it| (it.error, ())))

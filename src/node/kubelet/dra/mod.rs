@@ -3,8 +3,8 @@
 //! A pod is not reported as ended until they have unprepared them, since its devices then go to other pods.
 
 pub mod claims;
-pub mod drivers;
+pub(crate) mod drivers;
 pub mod proto;
-pub mod records;
-pub mod slices;
-pub mod usage;
+pub(crate) mod records;
+pub(crate) mod slices;
+pub(crate) mod usage;

@@ -21,12 +21,12 @@ pub struct LocalUse {
 }
 
 impl LocalUse {
-    pub fn total_bytes(&self) -> u64 {
+    pub(crate) fn total_bytes(&self) -> u64 {
         self.containers.values().chain(self.empty_dirs.values()).sum::<u64>() + self.files_bytes
     }
 
     /// Without the emptyDir volumes that are in memory.
-    pub fn on_disk_bytes(&self, pod: &NodePod) -> u64 {
+    pub(crate) fn on_disk_bytes(&self, pod: &NodePod) -> u64 {
         let is_in_memory = |volume: &&Volume| volume.empty_dir.as_ref().is_some_and(|dir| !dir.medium.is_empty());
         let in_memory = pod.spec.volumes.iter().filter(is_in_memory).filter_map(|one| self.empty_dirs.get(&one.name));
         self.total_bytes().saturating_sub(in_memory.sum())
@@ -34,7 +34,7 @@ impl LocalUse {
 }
 
 /// Whether the pod can be evicted for such limits, so that its usage must be measured.
-pub fn has_any(pod: &NodePod) -> bool {
+pub(crate) fn has_any(pod: &NodePod) -> bool {
     let of_volumes = pod.spec.volumes.iter().any(|volume| size_limit(volume).is_some());
     (counts_layers(pod) || of_volumes) && !is_critical(pod)
 }
@@ -45,7 +45,7 @@ pub(super) fn counts_layers(pod: &NodePod) -> bool {
 }
 
 /// The first exceeded limit, as the label for metrics and the eviction message.
-pub fn breach(pod: &NodePod, used: &LocalUse) -> Option<(&'static str, String)> {
+pub(crate) fn breach(pod: &NodePod, used: &LocalUse) -> Option<(&'static str, String)> {
     let volume = pod.spec.volumes.iter().find_map(|volume| {
         let (text, limit) = size_limit(volume)?;
         let is_over = used.empty_dirs.get(&volume.name).is_some_and(|bytes| *bytes > limit);

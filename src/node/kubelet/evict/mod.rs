@@ -7,8 +7,8 @@
 pub mod limits;
 pub mod memory;
 pub(crate) mod own_work;
-pub mod pressure;
-pub mod rank;
+pub(crate) mod pressure;
+pub(crate) mod rank;
 pub mod signals;
 pub mod thresholds;
 
@@ -300,7 +300,7 @@ fn of_pod<'a>(pod: &'a NodePod, used: &'a [Used]) -> impl Iterator<Item = &'a Us
 }
 
 /// Measures the pod's local storage, including memory-backed emptyDir volumes.
-pub async fn measure(ctx: &Context, pod: &NodePod, used: &[Used]) -> LocalUse {
+pub(crate) async fn measure(ctx: &Context, pod: &NodePod, used: &[Used]) -> LocalUse {
     let logs = ctx.paths.pod_log_dir(pod.namespace(), pod.name(), pod.uid());
     let mut containers = Vec::new();
     for (_, container) in pod.all_containers() {

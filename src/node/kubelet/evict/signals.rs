@@ -15,7 +15,7 @@ pub enum Shared {
 }
 
 impl Shared {
-    pub fn is_on_disk(self) -> bool {
+    pub(crate) fn is_on_disk(self) -> bool {
         matches!(self, Self::Disk | Self::Inodes)
     }
 
@@ -38,11 +38,11 @@ pub struct Signal {
 }
 
 pub static MEMORY: Signal = Signal { name: "memory.available", shared: Shared::Memory };
-pub static NODE_DISK: Signal = Signal { name: "nodefs.available", shared: Shared::Disk };
-pub static NODE_INODES: Signal = Signal { name: "nodefs.inodesFree", shared: Shared::Inodes };
-pub static IMAGE_DISK: Signal = Signal { name: "imagefs.available", shared: Shared::Disk };
-pub static IMAGE_INODES: Signal = Signal { name: "imagefs.inodesFree", shared: Shared::Inodes };
-pub static PIDS: Signal = Signal { name: "pid.available", shared: Shared::Pids };
+pub(crate) static NODE_DISK: Signal = Signal { name: "nodefs.available", shared: Shared::Disk };
+pub(crate) static NODE_INODES: Signal = Signal { name: "nodefs.inodesFree", shared: Shared::Inodes };
+pub(crate) static IMAGE_DISK: Signal = Signal { name: "imagefs.available", shared: Shared::Disk };
+pub(crate) static IMAGE_INODES: Signal = Signal { name: "imagefs.inodesFree", shared: Shared::Inodes };
+pub(crate) static PIDS: Signal = Signal { name: "pid.available", shared: Shared::Pids };
 static SIGNALS: [&Signal; 6] = [&MEMORY, &NODE_DISK, &NODE_INODES, &IMAGE_DISK, &IMAGE_INODES, &PIDS];
 
 impl Signal {
@@ -128,7 +128,7 @@ impl fmt::Display for ThresholdValue {
 
 /// The current value of a signal.
 #[derive(Clone, Copy, Debug)]
-pub struct Observed {
+pub(crate) struct Observed {
     pub threshold: Threshold,
     pub available: u64,
     pub capacity: u64,

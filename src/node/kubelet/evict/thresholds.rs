@@ -24,14 +24,14 @@ pub struct Reading {
     pub capacity: u64,
 }
 
-pub struct Met {
+pub(crate) struct Met {
     pub observed: Observed,
     pub is_soft: bool,
     /// False within the grace period of a soft threshold.
     pub is_due: bool,
 }
 
-pub struct Tracker(Vec<Rule>);
+pub(crate) struct Tracker(Vec<Rule>);
 
 struct Rule {
     threshold: Threshold,

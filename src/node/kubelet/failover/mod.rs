@@ -16,7 +16,7 @@ mod resets;
 mod softdog;
 mod watchdog;
 
-pub use gate::Gate;
+pub(crate) use gate::Gate;
 pub(crate) use holder::set_stopping;
 pub use holder::{CANNOT_FENCE, LEASE_REFUSED, Setup, give_back};
 

@@ -73,7 +73,7 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
 
 impl Collector {
     /// Removes all unused images.
-    pub async fn free_all(&self, ctx: &Context, pods: &Pods) {
+    pub(crate) async fn free_all(&self, ctx: &Context, pods: &Pods) {
         self.free(ctx, pods, u64::MAX).await;
     }
 

@@ -244,7 +244,7 @@ impl Images {
         let present = ctx.cri.image(name).await.ok().flatten();
         ctx.images
             .pull_records
-            .begin_over(name, present.as_ref().map(|image| image.id.as_str()))
+            .begin(name, present.as_ref().map(|image| image.id.as_str()))
             .map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
         let pulled = if pod.is_static || is_critical(pod) {
             // Eviction makes room for such a pod.
@@ -291,7 +291,7 @@ impl Images {
     }
 
     /// Removes the back-off of a deleted pod.
-    pub fn forget_pod(&self, uid: &str) {
+    pub(crate) fn forget_pod(&self, uid: &str) {
         let prefix = format!("{uid}_");
         let mut failures = self.failures.lock();
         let keys: Vec<String> = failures.last.keys().filter(|key| key.starts_with(&prefix)).cloned().collect();

@@ -21,7 +21,7 @@ use skiff_base::beneath::Dir;
 use skiff_cri::paths::{FILE_NAME_BYTES_MAX, pod_log_dir_name};
 use skiff_object::StringMap;
 
-pub const HISTORY: &str = ".history";
+pub(crate) const HISTORY: &str = ".history";
 const RECORD: &str = "pod.json";
 const RECORD_BYTES_MAX: u64 = 2 << 20;
 
@@ -71,24 +71,24 @@ impl PodId {
     }
 
     /// Whether the pod's name may begin with `prefix`. The directory has only the beginning of a long name.
-    pub fn may_begin_with(&self, prefix: &str) -> bool {
+    pub(crate) fn may_begin_with(&self, prefix: &str) -> bool {
         let may_be_cut = || self.dir().as_os_str().len() == FILE_NAME_BYTES_MAX;
         self.name.starts_with(prefix) || (prefix.starts_with(&self.name) && may_be_cut())
     }
 
-    pub fn history_dir(&self) -> PathBuf {
+    pub(crate) fn history_dir(&self) -> PathBuf {
         Path::new(HISTORY).join(self.dir())
     }
 }
 
 impl LogFiles {
     /// Pods with a directory of the runtime.
-    pub fn current_pods(&self) -> Vec<Arc<PodId>> {
+    pub(crate) fn current_pods(&self) -> Vec<Arc<PodId>> {
         self.list(Path::new("")).iter().filter_map(|(name, _)| PodId::parse(name)).collect()
     }
 
     /// Pods with a record or retired files.
-    pub fn recorded_pods(&self) -> Vec<Arc<PodId>> {
+    pub(crate) fn recorded_pods(&self) -> Vec<Arc<PodId>> {
         self.list(Path::new(HISTORY)).iter().filter_map(|(name, _)| PodId::parse(name)).collect()
     }
 
@@ -108,7 +108,7 @@ impl LogFiles {
         files
     }
 
-    pub fn retired(&self, pod: &Arc<PodId>) -> Vec<LogFile> {
+    pub(crate) fn retired(&self, pod: &Arc<PodId>) -> Vec<LogFile> {
         let dir = pod.history_dir();
         let parse = |(name, meta): (String, fs::Metadata)| {
             let (container, original) = name.rsplit_once('.')?.0.split_once('.')?;
@@ -133,7 +133,7 @@ impl LogFiles {
     }
 
     /// Moves a file into the history.
-    pub fn retire(&self, file: &LogFile) -> io::Result<()> {
+    pub(crate) fn retire(&self, file: &LogFile) -> io::Result<()> {
         let ((from, name), to) = (self.parent(&file.path)?, self.create_dir(&file.pod.history_dir())?);
         fs::rename(from.at(name)?, to.at(format!("{}.{}.{}", file.container, name.display(), file.inode))?)
     }
@@ -180,7 +180,7 @@ impl LogFiles {
     }
 
     /// Replaces the pod's record. Like the logs themselves, it is not synced.
-    pub fn write_record(&self, pod: &PodId, record: &PodRecord) -> io::Result<()> {
+    pub(crate) fn write_record(&self, pod: &PodId, record: &PodRecord) -> io::Result<()> {
         const TEMPORARY: &str = "pod.new";
         let dir = self.create_dir(&pod.history_dir())?;
         dir.remove(TEMPORARY)?;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::files::{HISTORY, LogFile, LogFiles, PodId, PodRecord};
-pub use super::store::{Config, History, Limits};
+pub(crate) use super::store::History;
+pub use super::store::{Config, Limits};
 use crate::context::{Context, ContextRef};
 use crate::pods::manager::Pods;
 use crate::static_pods::mirror;
@@ -68,7 +69,7 @@ async fn namespace_uid(ctx: &Context, pod: &NodePod) -> Option<String> {
 }
 
 /// Moves the selected files of a pod into the history, or removes them if that is disabled or fails.
-pub async fn retire(ctx: &Context, pod: Arc<PodId>, is_selected: impl Fn(&LogFile) -> bool + Send + 'static) {
+pub(crate) async fn retire(ctx: &Context, pod: Arc<PodId>, is_selected: impl Fn(&LogFile) -> bool + Send + 'static) {
     let (files, is_enabled) = (ctx.log_history.files.clone(), ctx.config.logging.is_some());
     let moved = Scope::blocking(move || {
         for file in files.current(&pod).into_iter().filter(is_selected) {
@@ -86,14 +87,14 @@ pub async fn retire(ctx: &Context, pod: Arc<PodId>, is_selected: impl Fn(&LogFil
 }
 
 /// Removes all retired files, if that frees space for pods or images.
-pub async fn reclaim(ctx: &Context) {
+pub(crate) async fn reclaim(ctx: &Context) {
     if reclaim_beside(&ctx.paths, &ctx.image_dir).await > 0 {
         ctx.log_history.changed.send_replace(());
     }
 }
 
 /// As [`reclaim`], without a container runtime. Returns the number of removed files.
-pub async fn reclaim_in(paths: &Paths) -> usize {
+pub(crate) async fn reclaim_in(paths: &Paths) -> usize {
     reclaim_beside(paths, &paths.containerd).await
 }
 

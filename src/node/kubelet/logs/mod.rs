@@ -5,7 +5,7 @@ pub mod forward;
 pub mod history;
 pub mod rotate;
 mod rotation_policy;
-pub mod search;
+pub(crate) mod search;
 mod store;
 
 use std::io::{self, Read, Seek, SeekFrom};

@@ -34,7 +34,7 @@ impl Cloud {
     }
 
     /// Sets or removes the annotation with the configured addresses.
-    pub fn annotate(&self, node: &mut Tree) {
+    pub(crate) fn annotate(&self, node: &mut Tree) {
         if self.is_external && !self.node_ips.is_empty() {
             let ips: Vec<String> = self.node_ips.iter().map(ToString::to_string).collect();
             node["metadata"]["annotations"][NODE_IP_ANNOTATION] = ips.join(",").into();
@@ -45,7 +45,7 @@ impl Cloud {
 
     /// Whether the kubelet leaves the addresses in `status` alone. It sets the first ones, so that the cloud controller
     /// manager can run on this node.
-    pub fn owns_addresses(&self, status: &Tree) -> bool {
+    pub(crate) fn owns_addresses(&self, status: &Tree) -> bool {
         self.is_external && !status.items("addresses").is_empty()
     }
 }

@@ -11,7 +11,7 @@ use skiff_object::{Timestamp, Tree, TreePath};
 /// Present only while it is true.
 pub const CONDITION: &str = "HostProblem";
 /// Separates the problems in the condition's message.
-pub const ALSO: &str = ". Also, ";
+pub(crate) const ALSO: &str = ". Also, ";
 const CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
 pub const CGROUPS_MISSING: &str = "CgroupsMissing";
 pub const OPEN_FILES_LIMITED: &str = "OpenFilesLimited";
@@ -44,7 +44,7 @@ pub fn cgroup_problem(root: &Path) -> Option<String> {
 }
 
 /// skiff raises its own limit to the maximum.
-pub fn open_files_problem() -> Option<String> {
+pub(crate) fn open_files_problem() -> Option<String> {
     let limit = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < OPEN_FILES_MIN)?;
     Some(format!(
         "only {limit} files can be open; set LimitNOFILE=1048576 in the systemd unit, or run `ulimit -Hn 1048576` before skiff"

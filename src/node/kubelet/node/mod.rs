@@ -3,8 +3,8 @@
 //! The status is computed every ten seconds, but written only when it has changed, or after thirty heartbeats.
 
 pub mod cloud;
-pub mod enforce;
-pub mod facts;
+pub(crate) mod enforce;
+pub(crate) mod facts;
 pub mod host;
 pub mod kernel;
 pub(crate) mod lease;

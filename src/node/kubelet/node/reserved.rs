@@ -38,7 +38,7 @@ impl Reserved {
     }
 
     /// Node Allocatable.
-    pub fn allocatable(&self, facts: &Facts) -> StringMap {
+    pub(crate) fn allocatable(&self, facts: &Facts) -> StringMap {
         let Facts { cpus, memory_bytes, disk_bytes, .. } = *facts;
         let cpu_millis = (cpus * 1000).saturating_sub(self.amount("cpu", millis));
         // Preallocated huge pages cannot be used as other memory.
@@ -69,7 +69,7 @@ impl Reserved {
     }
 
     /// Resources that are completely reserved.
-    pub fn exhausted(&self, facts: &Facts) -> Vec<String> {
+    pub(crate) fn exhausted(&self, facts: &Facts) -> Vec<String> {
         let (capacity, left) = (facts.capacity(), self.allocatable(facts));
         let is_exhausted = |name: &&str| millis(&capacity, name) > 0 && millis(&left, name) == 0;
         ["cpu", "memory", "ephemeral-storage"]

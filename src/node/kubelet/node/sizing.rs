@@ -61,7 +61,7 @@ struct Machine {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Sizing {
+pub(crate) struct Sizing {
     kube_mib: u64,
     system_mib: u64,
     threshold_mib: u64,

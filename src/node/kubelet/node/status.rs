@@ -30,7 +30,7 @@ pub struct Pressure {
 }
 
 /// Labels that are set at each start.
-pub fn labels(config: &Config) -> Vec<(String, String)> {
+pub(crate) fn labels(config: &Config) -> Vec<(String, String)> {
     let mut labels: Vec<(String, String)> = [
         ("beta.kubernetes.io/arch", arch()),
         ("beta.kubernetes.io/os", "linux"),
@@ -48,7 +48,7 @@ pub fn labels(config: &Config) -> Vec<(String, String)> {
 }
 
 /// The Node object to register.
-pub fn new_node(config: &Config) -> Tree {
+pub(crate) fn new_node(config: &Config) -> Tree {
     let mut node = json!({ "metadata": { "name": config.node_name, "labels": {} }, "spec": {} });
     for (key, value) in labels(config) {
         node["metadata"]["labels"][key] = value.into();
@@ -118,7 +118,7 @@ fn set_features(status: &mut Tree, has_strict_groups: bool) {
 }
 
 /// An entry of `runtimeHandlers`.
-pub fn handler(handler: &k8s_cri::v1::RuntimeHandler) -> Tree {
+pub(crate) fn handler(handler: &k8s_cri::v1::RuntimeHandler) -> Tree {
     let features = handler.features.unwrap_or_default();
     let features = json!({ "recursiveReadOnlyMounts": features.recursive_read_only_mounts, "userNamespaces": features.user_namespaces });
     json!({ "name": handler.name, "features": features })
@@ -226,7 +226,7 @@ pub(super) fn cordon_change(was_cordoned: &mut bool, node: &Tree) -> Option<&'st
 }
 
 /// Whether two statuses differ, apart from heartbeat times.
-pub fn says_more(old: &Tree, new: &Tree) -> bool {
+pub(crate) fn says_more(old: &Tree, new: &Tree) -> bool {
     let still = |status: &Tree| {
         let mut status = status.clone();
         for condition in status.at_mut("conditions").and_then(Tree::as_array_mut).into_iter().flatten() {

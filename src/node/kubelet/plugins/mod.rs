@@ -3,7 +3,7 @@
 //! A plugin is registered for as long as its socket exists. A device plugin is for as long as it answers.
 
 mod authority;
-pub mod layout;
+pub(crate) mod layout;
 pub mod server;
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub struct PluginInfo {
 }
 
 impl PluginInfo {
-    pub fn endpoint_or(&self, socket: &Path) -> PathBuf {
+    pub(crate) fn endpoint_or(&self, socket: &Path) -> PathBuf {
         match self.endpoint.trim_start_matches("unix://") {
             "" => socket.to_owned(),
             path => path.into(),

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use super::authority;
 
-pub const SOCKET: &str = "kubelet.sock";
+pub(crate) const SOCKET: &str = "kubelet.sock";
 /// More wait until one ends. Only root can connect.
 const CONNECTIONS_MAX: usize = 128;
 const CALLS_MAX: u32 = 32;

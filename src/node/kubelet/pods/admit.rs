@@ -35,7 +35,7 @@ pub struct Node<'a> {
 }
 
 /// The reason for pods whose node selector or affinity does not match.
-pub const AFFINITY: &str = "NodeAffinity";
+pub(crate) const AFFINITY: &str = "NodeAffinity";
 
 /// Pods that are never admitted: predicate, reason and message.
 type Foreign = (fn(&NodePod) -> bool, &'static str, &'static str);
@@ -92,7 +92,7 @@ pub fn admit(pod: &NodePod, node: &Node) -> Result<(), Waiting> {
 }
 
 /// Checks the pod's requests against Node Allocatable.
-pub fn has_room(pod: &NodePod, node: &Node) -> Result<(), Waiting> {
+pub(crate) fn has_room(pod: &NodePod, node: &Node) -> Result<(), Waiting> {
     if node.others.len() as u32 >= node.pods_max {
         return Err(short_of("pods", 1, node.others.len() as i64, i64::from(node.pods_max)));
     }
@@ -122,7 +122,7 @@ pub fn requests_of(pods: &[&NodePod]) -> Sum {
 }
 
 /// A quantity as in upstream's messages: CPU in millicores, others in whole units.
-pub fn count(sum: &Sum, name: &str) -> i64 {
+pub(crate) fn count(sum: &Sum, name: &str) -> i64 {
     let amount = totals::amount(sum, name);
     if name == "cpu" { amount.millis() } else { amount.value() }
 }

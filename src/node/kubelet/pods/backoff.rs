@@ -38,7 +38,7 @@ impl Default for BackOff {
 }
 
 impl BackOff {
-    pub fn up_to(longest: Duration) -> Self {
+    pub(crate) fn up_to(longest: Duration) -> Self {
         Self { entries: HashMap::new(), longest }
     }
 

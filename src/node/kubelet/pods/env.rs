@@ -10,7 +10,7 @@ use skiff_pod::sources::{Entries, Sources};
 use skiff_pod::spec::container::{EnvSource, KeyRef};
 use skiff_pod::spec::{Container, NodePod};
 
-pub type Env = BTreeMap<String, String>;
+pub(crate) type Env = BTreeMap<String, String>;
 
 /// Errors are shown as `CreateContainerConfigError`.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum EnvError {
 }
 
 /// Builds the environment of `container`. `services` are Service variables, `files` the values of `fileKeyRef`.
-pub fn environment(
+pub(crate) fn environment(
     pod: &NodePod,
     container: &Container,
     services: &Env,
@@ -152,7 +152,7 @@ fn value_from(
 }
 
 /// Service environment variables (Docker links). Of two Services with one name, the later one counts.
-pub fn of_services<'a>(services: impl IntoIterator<Item = (&'a str, &'a Service)>) -> Env {
+pub(crate) fn of_services<'a>(services: impl IntoIterator<Item = (&'a str, &'a Service)>) -> Env {
     let has_address = |(_, service): &(&str, &Service)| !service.spec.cluster_ip.is_empty() && !service.is_headless();
     let services: BTreeMap<&str, &Service> = services.into_iter().filter(has_address).collect();
 

@@ -24,7 +24,7 @@ const GRACE_SECONDS_MIN: i64 = 2;
 ///
 /// All preStop hooks run concurrently. A sidecar is stopped when the main containers and all later sidecars have
 /// exited, or the grace period is over.
-pub async fn pod(ctx: &Context, pod: &NodePod, seen: &Seen, grace_seconds: i64) -> Result<(), CriError> {
+pub(crate) async fn pod(ctx: &Context, pod: &NodePod, seen: &Seen, grace_seconds: i64) -> Result<(), CriError> {
     let _thawed = ctx.cgroups.as_ref().map(|cgroups| cgroups.freezer().stopping(pod.uid()));
     let live = to_stop(seen);
     let running = watch::Sender::new(live.iter().map(|one| one.name.clone()).collect::<BTreeSet<_>>());
@@ -108,7 +108,7 @@ pub async fn container(
 }
 
 /// Stops the container `id`, which has just been started, because its postStart hook has failed.
-pub async fn after_failed_hook(ctx: &Context, pod: &NodePod, spec: &Container, id: &str, seen: &Seen) {
+pub(crate) async fn after_failed_hook(ctx: &Context, pod: &NodePod, spec: &Container, id: &str, seen: &Seen) {
     ctx.record_event(pod, Some(&spec.name), false, "Killing", "FailedPostStartHook".into());
     stop(ctx, pod, Target { id, spec, is_running: true }, seen, pod.grace_seconds(), None).await;
 }

@@ -130,7 +130,7 @@ impl Pace {
     }
 
     /// Waits for the turn of the pod's sandbox. `None` if there is no room. Cancel-safe.
-    pub async fn sandbox(&self, pod: &NodePod) -> Option<Turn<'_>> {
+    pub(crate) async fn sandbox(&self, pod: &NodePod) -> Option<Turn<'_>> {
         self.turn(pod, Start::Sandbox, CLAIM_BYTES_MIN).await
     }
 
@@ -142,7 +142,7 @@ impl Pace {
     }
 
     /// Renews the refusal of the pod if there is still no room for a container, which saves pulling its image again.
-    pub fn renew_refusal(&self, pod: &NodePod, container: &Container, seen: &Seen) -> bool {
+    pub(crate) fn renew_refusal(&self, pod: &NodePod, container: &Container, seen: &Seen) -> bool {
         if Start::of(container, seen) == Start::Restart {
             return false;
         }
@@ -157,24 +157,24 @@ impl Pace {
         is_short
     }
 
-    pub fn has_refused_pods(&self) -> bool {
+    pub(crate) fn has_refused_pods(&self) -> bool {
         let mut queue = self.queue.lock();
         queue.expire(self.clock.elapsed());
         !queue.refusals.is_empty()
     }
 
     /// Whether the pod waits for its sandbox, so that evicting it would free nothing.
-    pub fn holds_back(&self, pod: &NodePod) -> bool {
+    pub(crate) fn holds_back(&self, pod: &NodePod) -> bool {
         self.queue.lock().refusals.get(pod.uid()).is_some_and(|refusal| refusal.place.start == Start::Sandbox)
     }
 
     /// Whether pods are admitted under memory pressure, to wait here.
-    pub fn replaces_rejection(&self) -> bool {
+    pub(crate) fn replaces_rejection(&self) -> bool {
         self.is_small
     }
 
     /// Memory that a start in progress is about to give back. No pod is evicted for it.
-    pub fn transient_bytes(&self) -> u64 {
+    pub(crate) fn transient_bytes(&self) -> u64 {
         let mut queue = self.queue.lock();
         queue.expire(self.clock.elapsed());
         if self.is_small && queue.starting() > 0 { TRANSIENT_BYTES } else { 0 }

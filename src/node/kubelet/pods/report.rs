@@ -60,28 +60,13 @@ pub(super) enum Write {
 
 impl Report {
     /// The previous status: the kubelet's latest, with what others have written to the API.
-    pub fn base(&self, api: &Tree) -> Tree {
+    pub(crate) fn base(&self, api: &Tree) -> Tree {
         let Some(latest) = &self.latest else { return api.clone() };
         let mut base = with_others(latest, api);
         if has_other_end(api, latest) {
             copy_fields(api, &mut base, &["phase", "reason", "message"]);
         }
         base
-    }
-
-    /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it differs. Deleted pods are ignored.
-    pub async fn send(
-        &mut self,
-        ctx: &Context,
-        pod: &NodePod,
-        uid: &str,
-        api: &Tree,
-        status: Tree,
-    ) -> Result<(), Status> {
-        self.set(status);
-        let Some((kind, status)) = self.begin(api, ctx.clock.elapsed()) else { return Ok(()) };
-        let written = write(ctx, pod, uid, &status, kind).await;
-        self.finish(written, ctx.clock.elapsed())
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -226,7 +211,7 @@ pub(super) fn copy_fields(from: &Tree, to: &mut Tree, names: &[&str]) {
     }
 }
 
-pub fn is_ready(status: &Tree) -> bool {
+pub(crate) fn is_ready(status: &Tree) -> bool {
     status.items("conditions").iter().any(|one| one.text("type") == "Ready" && one.text("status") == "True")
 }
 
@@ -321,7 +306,11 @@ mod tests {
         let mut report = Report::default();
         let mut patches = Vec::new();
         for field in ["a", "a", "a", "a", "b"] {
-            report.send(&node.ctx, &pod, "web", &stored, json!({"phase": "Running", "dropped": field})).await.unwrap();
+            report.set(json!({"phase": "Running", "dropped": field}));
+            if let Some((kind, status)) = report.begin(&stored, node.ctx.clock.elapsed()) {
+                let written = write(&node.ctx, &pod, "web", &status, kind).await;
+                report.finish(written, node.ctx.clock.elapsed()).unwrap();
+            }
             node.clock.advance(REPEAT.max);
             patches.push(node.patches());
         }

@@ -27,7 +27,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    pub fn of_container(&self, id: &str) -> Option<&Resources> {
+    pub(crate) fn of_container(&self, id: &str) -> Option<&Resources> {
         self.containers.get(id).map(|given| &given.resources)
     }
 }

@@ -17,7 +17,7 @@ const FALLBACK_LINES_MAX: usize = 80;
 const FALLBACK_BYTES_MAX: usize = 2048;
 
 /// Reads all sandboxes and containers of a pod. Those that are listed in the state that they have in `before` are copied.
-pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
+pub(crate) async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
     let labels = names::of_pod(uid);
     let mut seen = Seen::default();
     for listed in cri.sandboxes(&labels).await? {

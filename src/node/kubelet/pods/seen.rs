@@ -75,7 +75,7 @@ pub struct Exit {
 impl Exit {
     /// The code that decides about an init container. Its work is incomplete if the kernel has killed one of its processes,
     /// whatever the first one says.
-    pub fn code_of_init(&self) -> i32 {
+    pub(crate) fn code_of_init(&self) -> i32 {
         if self.code == 0 && self.reason == "OOMKilled" { 137 } else { self.code }
     }
 }
@@ -87,7 +87,7 @@ impl Seen {
     }
 
     /// The newest run of a container in `sandbox`.
-    pub fn newest_in(&self, name: &str, sandbox: &Sandbox) -> Option<&Instance> {
+    pub(crate) fn newest_in(&self, name: &str, sandbox: &Sandbox) -> Option<&Instance> {
         self.instances.iter().find(|instance| instance.name == name && instance.sandbox_id == sandbox.id)
     }
 
@@ -97,7 +97,7 @@ impl Seen {
     }
 
     /// Where probes and hooks reach the pod; empty if it has no address.
-    pub fn pod_ip(&self, pod: &NodePod, node_ips: &[IpAddr]) -> String {
+    pub(crate) fn pod_ip(&self, pod: &NodePod, node_ips: &[IpAddr]) -> String {
         // Of an orphan, only the sandbox tells that.
         let on_host_network = self.sandboxes.first().is_some_and(|sandbox| sandbox.on_host_network);
         let address = match pod.spec.host_network || on_host_network {
@@ -130,13 +130,13 @@ impl Seen {
     }
 
     /// IDs of sandboxes and containers that are running.
-    pub fn live_ids(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn live_ids(&self) -> impl Iterator<Item = &String> {
         let sandboxes = self.sandboxes.iter().filter(|sandbox| sandbox.is_ready).map(|sandbox| &sandbox.id);
         sandboxes.chain(self.running().map(|instance| &instance.id))
     }
 
     /// Whether all sandboxes and containers have stopped.
-    pub fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         !self.sandboxes.iter().any(|sandbox| sandbox.is_ready) && !self.instances.iter().any(Instance::may_run)
     }
 

@@ -66,7 +66,7 @@ pub enum SandboxError {
 }
 
 /// The CRI configuration of the pod's sandbox.
-pub fn sandbox_config(ctx: &Context, pod: &NodePod, attempt: u32, users: Option<Mapping>) -> PodSandboxConfig {
+pub(crate) fn sandbox_config(ctx: &Context, pod: &NodePod, attempt: u32, users: Option<Mapping>) -> PodSandboxConfig {
     // The runtime applies it only to a new sandbox, for which `check_names` has read the file.
     let host = hosts::read_host_file(&ctx.config.host_resolv_conf).unwrap_or_default();
     let dns = make::resolv::dns_config(pod, &cluster_dns(ctx), &host);

@@ -67,7 +67,7 @@ pub fn is_allowed(name: &str, allowed: &[SysctlPattern]) -> bool {
 }
 
 /// The error for the first sysctl that the pod may not set.
-pub fn forbidden(spec: &PodSpec, allowed: &[SysctlPattern]) -> Option<String> {
+pub(crate) fn forbidden(spec: &PodSpec, allowed: &[SysctlPattern]) -> Option<String> {
     spec.security_context.sysctls.iter().find_map(|sysctl| {
         let name = normalize(&sysctl.name);
         let why = match namespace(&name) {

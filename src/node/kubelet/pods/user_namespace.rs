@@ -68,13 +68,13 @@ impl Mapping {
         .await
     }
 
-    pub fn apply_to_sandbox(self, config: &mut PodSandboxConfig) {
+    pub(crate) fn apply_to_sandbox(self, config: &mut PodSandboxConfig) {
         let security = config.linux.get_or_insert_default().security_context.get_or_insert_default();
         self.apply(security.namespace_options.get_or_insert_default());
     }
 
     /// Its volumes are mapped too, so their files keep the owners that they have without a user namespace.
-    pub fn apply_to_container(self, config: &mut ContainerConfig) {
+    pub(crate) fn apply_to_container(self, config: &mut ContainerConfig) {
         let security = config.linux.get_or_insert_default().security_context.get_or_insert_default();
         self.apply(security.namespace_options.get_or_insert_default());
         for mount in &mut config.mounts {

@@ -11,7 +11,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
             Self::Liveness => "Liveness",

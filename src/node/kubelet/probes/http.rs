@@ -54,7 +54,7 @@ pub enum HttpError {
 
 impl HttpError {
     /// Whether an HTTPS request reached a server without TLS.
-    pub fn is_plain_answer(&self) -> bool {
+    pub(crate) fn is_plain_answer(&self) -> bool {
         matches!(self, Self::Failed { why, .. } if why == PLAIN_ANSWER)
     }
 }

@@ -63,7 +63,7 @@ impl Peer {
         bearer(headers).filter(|_| !self.is_master())
     }
 
-    pub fn is_node_or_server(&self) -> bool {
+    pub(crate) fn is_node_or_server(&self) -> bool {
         self.is_master() || self.groups.iter().any(|group| group == "system:nodes")
     }
 
@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Asks the API server for the user of `token`. Returns `None` if the server refuses the token.
-    pub async fn user_of(&self, token: &str) -> Result<Option<Tree>, Failure> {
+    pub(crate) async fn user_of(&self, token: &str) -> Result<Option<Tree>, Failure> {
         let review = self.post(&TOKEN_REVIEW, json!({ "token": token })).await?;
         let is_valid = review.flag("status.authenticated") == Some(true);
         Ok(is_valid.then(|| review.at("status.user").cloned().unwrap_or_default()))

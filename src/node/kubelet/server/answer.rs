@@ -31,7 +31,7 @@ impl Failure {
     }
 
     /// A `metav1.Status`; plain text for 401 and 403.
-    pub fn into_answer(self) -> Answer {
+    pub(crate) fn into_answer(self) -> Answer {
         let reason = match self.status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return text(self.status, self.message),
             StatusCode::BAD_REQUEST => Reason::BadRequest,

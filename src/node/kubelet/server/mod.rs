@@ -14,7 +14,7 @@ mod log_search;
 mod node_logs;
 mod numbers;
 mod post;
-pub mod route;
+pub(crate) mod route;
 pub mod sockets;
 mod streams;
 mod summary;
@@ -193,7 +193,7 @@ impl Server {
             Route::Summary => {
                 let has_disks = !query.flag("only_cpu_and_memory");
                 let storage = if has_disks { Storage::All } else { Storage::Nothing };
-                let measured = stats::take_with(&self.ctx, &self.pods, storage).await.map_err(internal)?;
+                let measured = stats::take(&self.ctx, &self.pods, storage).await.map_err(internal)?;
                 let claims =
                     if has_disks { self.ctx.volumes.mounts.measure(&self.ctx.volumes).await } else { Vec::new() };
                 let ctx = self.ctx.clone();
@@ -208,12 +208,11 @@ impl Server {
             }
             Route::HealthMetrics => Ok(answer::numbers(numbers::slis(&self.ctx).await)),
             Route::ResourceMetrics => {
-                let measured = stats::take_with(&self.ctx, &self.pods, Storage::Nothing).await.map_err(internal)?;
+                let measured = stats::take(&self.ctx, &self.pods, Storage::Nothing).await.map_err(internal)?;
                 Ok(answer::numbers(numbers::resource(&measured)))
             }
             Route::GroupMetrics => {
-                let measured =
-                    stats::take_with(&self.ctx, &self.pods, Storage::WritableLayers).await.map_err(internal)?;
+                let measured = stats::take(&self.ctx, &self.pods, Storage::WritableLayers).await.map_err(internal)?;
                 let ctx = self.ctx.clone();
                 Ok(answer::numbers(Scope::blocking(move || cadvisor::page(&ctx, &measured)).await))
             }

@@ -20,9 +20,9 @@ use skiff_transport::relay::{self, Side, Writer};
 use skiff_transport::spdy::{self, Frame};
 
 /// Supported subprotocols in order of preference.
-pub const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
+pub(crate) const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 /// Subprotocol that tunnels SPDY.
-pub const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
+pub(crate) const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 
 const STDIN: u8 = 0;
 const CLOSE: u8 = 255;

@@ -4,9 +4,9 @@
 //! twice fails. Nothing here waits for the API server, which may be down already.
 
 pub mod init;
-pub mod interrupted;
+pub(crate) mod interrupted;
 pub mod leftovers;
-pub mod logind;
+pub(crate) mod logind;
 pub mod periods;
 
 use std::sync::atomic::{AtomicBool, Ordering};

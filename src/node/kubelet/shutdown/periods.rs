@@ -5,7 +5,7 @@ use std::time::Duration;
 use skiff_pod::spec::CRITICAL_PRIORITY;
 
 /// For what follows a pod's grace period: killing what is left, stopping the sandbox, unmounting.
-pub const SLACK: Duration = Duration::from_secs(5);
+pub(crate) const SLACK: Duration = Duration::from_secs(5);
 
 /// The lowest priority of each group of pods, and its grace period. The groups stop in this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Periods {
     }
 
     /// The first group also has the priorities below its own.
-    pub fn group_of(&self, priority: i64) -> usize {
+    pub(crate) fn group_of(&self, priority: i64) -> usize {
         self.0.iter().rposition(|(lowest, _)| priority >= *lowest).unwrap_or(0)
     }
 

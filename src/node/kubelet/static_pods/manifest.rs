@@ -60,7 +60,7 @@ impl Manifest {
         POD.key(self.pod.text("metadata.namespace"), self.pod.text("metadata.name"))
     }
 
-    pub fn to_pod(&self) -> Result<NodePod, String> {
+    pub(crate) fn to_pod(&self) -> Result<NodePod, String> {
         from_tree(&self.pod).map(|pod| NodePod { is_static: true, ..pod }).map_err(|error| error.to_string())
     }
 }

@@ -19,7 +19,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_s
 /// Failures before the first warning. The Node may not be registered yet.
 const QUIET_FAILURES: u32 = 4;
 
-pub fn is_mirror(object: &ObjectRef) -> bool {
+pub(crate) fn is_mirror(object: &ObjectRef) -> bool {
     object.meta().annotation(ANNOTATION).is_some()
 }
 

@@ -38,7 +38,7 @@ impl CpuRates {
     }
 
     /// `None` before the second reading.
-    pub fn nano_cores(&self, id: &str) -> Option<u64> {
+    pub(crate) fn nano_cores(&self, id: &str) -> Option<u64> {
         self.0.lock().get(id)?.nano_cores
     }
 }

@@ -38,7 +38,7 @@ impl PodStats {
         self.seen.instance(&used.id)
     }
 
-    pub fn started_at(&self, used: &Used) -> Option<Timestamp> {
+    pub(crate) fn started_at(&self, used: &Used) -> Option<Timestamp> {
         match self.instance(used)?.state {
             State::Running { started_at } => Some(started_at),
             _ => None,
@@ -46,7 +46,7 @@ impl PodStats {
     }
 
     /// The path of the pod's cgroup.
-    pub fn group_path(&self, ctx: &Context) -> String {
+    pub(crate) fn group_path(&self, ctx: &Context) -> String {
         let class = QosClass::of_pod(&self.pod);
         ctx.cgroups.as_ref().map_or_else(String::new, |cgroups| cgroups.pod_path(self.pod.uid(), class))
     }
@@ -61,13 +61,8 @@ pub(crate) enum Storage {
     All,
 }
 
-/// Collects the usage of the node and of running pods, including local storage with `disks`.
-pub async fn take(ctx: &Context, pods: &Pods, disks: bool) -> CriResult<StatsSnapshot> {
-    take_with(ctx, pods, if disks { Storage::All } else { Storage::WritableLayers }).await
-}
-
-/// As [`take`], and can do without the sizes of writable layers, for which the runtime has to be asked.
-pub(crate) async fn take_with(ctx: &Context, pods: &Pods, storage: Storage) -> CriResult<StatsSnapshot> {
+/// Collects the usage of the node and of running pods. The runtime has to be asked for the sizes of writable layers.
+pub(crate) async fn take(ctx: &Context, pods: &Pods, storage: Storage) -> CriResult<StatsSnapshot> {
     let mut running = pods.all();
     running.retain(|(_, seen)| seen.running().next().is_some());
     let layers = if storage == Storage::Nothing { Layers::Skipped } else { Layers::Measured };

@@ -238,14 +238,19 @@ impl<'a> Backup<'a> {
         guarded(self.restic(Input::Still, &options, &gate), &gate, guard).await
     }
 
-    pub async fn unguarded_pass(&self, input: Input<'_>, options: &BackupOptions) -> Result<Summary, JobError> {
+    pub(crate) async fn unguarded_pass(&self, input: Input<'_>, options: &BackupOptions) -> Result<Summary, JobError> {
         let gate = Gate::default();
         gate.opened.cancel();
         self.restic(input, options, &gate).await
     }
 
     /// Runs restic. Its snapshot is stored once `gate` is opened, if the volume is still there.
-    pub async fn restic(&self, input: Input<'_>, options: &BackupOptions, gate: &Gate) -> Result<Summary, JobError> {
+    pub(crate) async fn restic(
+        &self,
+        input: Input<'_>,
+        options: &BackupOptions,
+        gate: &Gate,
+    ) -> Result<Summary, JobError> {
         let dir = match input {
             Input::Still | Input::Changing | Input::Spooled(_) => self.source.dir(),
             Input::Staged(staging) => staging.dir(),
@@ -299,15 +304,15 @@ impl<'a> Backup<'a> {
     }
 
     /// The guarantee of a backup whose files are of one moment.
-    pub fn moment_consistency(&self) -> Consistency {
+    pub(crate) fn moment_consistency(&self) -> Consistency {
         if self.preparation == Preparation::Done { Consistency::Hooks } else { Consistency::Frozen }
     }
 
-    pub fn writers(&self) -> Writers {
+    pub(crate) fn writers(&self) -> Writers {
         Writers::among(self.run.pods.all(), &self.job.namespace, &self.job.claim_name)
     }
 
-    pub fn io_error(&self, what: &'static str, source: std::io::Error) -> JobError {
+    pub(crate) fn io_error(&self, what: &'static str, source: std::io::Error) -> JobError {
         JobError::Io { what, path: self.job.path.clone(), source }
     }
 

@@ -275,7 +275,7 @@ impl Backup<'_> {
         let copies = self.run.ctx.volumes.volume_copies.clone();
         let workspace = Scope::blocking(move || {
             let draft = Draft::for_backup(&path, &state, &copies)?;
-            let room = Room::beside_old_directories(draft.dir(), &state)?;
+            let room = Room::of(draft.dir(), &state)?;
             let chore = Arc::new(Chore::begin(Kind::Staging, Path::new(&path).parent().unwrap_or(Path::new(&path))));
             Ok::<_, io::Error>(Workspace { room, draft: Arc::new(draft), turn: Arc::default(), chore })
         });

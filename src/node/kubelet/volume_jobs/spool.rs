@@ -213,7 +213,7 @@ mod tests {
         let volume = base.path().join("volume");
         let draft = Arc::new(Draft::for_backup(volume.to_str().unwrap(), base.path(), &Arc::default()).unwrap());
         let recorder = Arc::new(Recorder::default());
-        let spool = Spool::new(recorder.clone(), draft.clone(), Room::of(draft.dir()).unwrap());
+        let spool = Spool::new(recorder.clone(), draft.clone(), Room::of(draft.dir(), base.path()).unwrap());
 
         let mut listing = spool.send(Request::get("/index/").body(Body::default()).unwrap());
         assert!((&mut listing).now_or_never().is_none() && spool.is_ready.is_cancelled());

@@ -88,12 +88,12 @@ impl Table {
 }
 
 impl Job {
-    pub fn ticket(&self) -> String {
+    pub(crate) fn ticket(&self) -> String {
         self.last_request.lock().ticket.clone()
     }
 
     /// Returns when nobody asks for the job any more.
-    pub async fn abandoned(&self) {
+    pub(crate) async fn abandoned(&self) {
         while self.asked_at().elapsed() < ABANDONED_AFTER {
             tokio::time::sleep_until(self.asked_at() + ABANDONED_AFTER).await;
         }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use skiff_object::view::PREVIOUS_IPS_ANNOTATION;
 
 /// The newest supported specification version. A result has the version of its request.
-pub const CNI_VERSION: &str = "1.0.0";
-pub const SUPPORTED_VERSIONS: &[&str] = &["0.3.0", "0.3.1", "0.4.0", "1.0.0"];
+pub(crate) const CNI_VERSION: &str = "1.0.0";
+pub(crate) const SUPPORTED_VERSIONS: &[&str] = &["0.3.0", "0.3.1", "0.4.0", "1.0.0"];
 
 /// The plugin's own part of the network configuration, written by [`super::install`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ impl Request {
     }
 
     /// The addresses that the pod had before.
-    pub fn previous_ips(&self) -> Vec<IpAddr> {
+    pub(crate) fn previous_ips(&self) -> Vec<IpAddr> {
         let text = self.runtime_config[ANNOTATIONS][PREVIOUS_IPS_ANNOTATION].as_str().unwrap_or_default();
         text.split(',').filter_map(|ip| ip.parse().ok()).collect()
     }
@@ -91,7 +91,7 @@ impl Request {
 
 /// The environment that the runtime calls a plugin with.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Env {
+pub(crate) struct Env {
     pub command: String,
     pub container_id: String,
     pub netns: PathBuf,
@@ -149,11 +149,11 @@ impl Failure {
         Self { cni_version: CNI_VERSION, code, msg: msg.into() }
     }
 
-    pub fn bad_env(msg: &str) -> Self {
+    pub(crate) fn bad_env(msg: &str) -> Self {
         Self::with(4, msg)
     }
 
-    pub fn bad_config(msg: impl Into<String>) -> Self {
+    pub(crate) fn bad_config(msg: impl Into<String>) -> Self {
         Self::with(7, msg)
     }
 
@@ -162,14 +162,14 @@ impl Failure {
         Self::with(5, msg)
     }
 
-    pub fn bad_version(requested: &str) -> Self {
+    pub(crate) fn bad_version(requested: &str) -> Self {
         Self::with(1, format!("CNI version {requested:?} is not one of {SUPPORTED_VERSIONS:?}"))
     }
 }
 
 /// The configuration list for containerd. It is named after the bridge because libcni caches results by network name,
 /// and several instances may share a machine.
-pub fn conflist(network: &Network) -> serde_json::Value {
+pub(crate) fn conflist(network: &Network) -> serde_json::Value {
     let mut plugin = serde_json::to_value(network).unwrap_or_default();
     plugin["type"] = super::PLUGIN.into();
     // During a rollback, the plugin is of version 0.5, which expects `ok` from the policy gate only with this.
@@ -180,7 +180,7 @@ pub fn conflist(network: &Network) -> serde_json::Value {
 }
 
 /// The result of ADD: the pod's interface, addresses and default routes.
-pub fn added(version: &str, env: &Env, addresses: &[IpNet], host_link: &str) -> serde_json::Value {
+pub(crate) fn added(version: &str, env: &Env, addresses: &[IpNet], host_link: &str) -> serde_json::Value {
     let ip = |address: &IpNet| serde_json::json!({ "address": address, "gateway": gateway(address), "interface": 1 });
     let route = |address: &IpNet| {
         let everywhere = if address.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" };

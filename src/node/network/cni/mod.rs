@@ -24,7 +24,7 @@ use super::policy::gate::{self, StartingPod};
 use skiff_base::error::ErrorChain;
 
 /// The name under which the binary is this plugin.
-pub const PLUGIN: &str = "skiff-cni";
+pub(crate) const PLUGIN: &str = "skiff-cni";
 /// containerd brings up `lo` through a plugin of this name.
 const LOOPBACK: &str = "loopback";
 /// Maximum size of the configuration.
@@ -179,7 +179,7 @@ pub(crate) fn attachments(state_dir: &Path) -> std::io::Result<Vec<Attachment>> 
 }
 
 /// Ensures that the node's bridge exists and has the gateway addresses.
-pub async fn ensure_bridge(links: &Links, network: &Network) -> Result<u32, netlink::NetlinkError> {
+pub(crate) async fn ensure_bridge(links: &Links, network: &Network) -> Result<u32, netlink::NetlinkError> {
     let bridge = links.ensure_bridge(&network.bridge, network.mtu).await?;
     for subnet in &network.subnets {
         links.add_address(bridge, IpNet::new_assert(config::gateway(subnet), subnet.prefix_len())).await?;

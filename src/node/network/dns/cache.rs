@@ -24,7 +24,7 @@ pub struct Rules {
 
 impl Rules {
     /// The default of k3s: `cache 30`.
-    pub fn up_to(secs: u32) -> Self {
+    pub(crate) fn up_to(secs: u32) -> Self {
         Self {
             success_max: secs,
             denial_max: secs,
@@ -95,7 +95,7 @@ impl Cache {
     }
 
     /// An expired response, as a fallback.
-    pub fn get_stale(&self, question: &Question, now: Duration) -> Option<Found> {
+    pub(crate) fn get_stale(&self, question: &Question, now: Duration) -> Option<Found> {
         self.find(question, now, Duration::from_secs(self.rules.stale.into()))
     }
 

@@ -76,7 +76,7 @@ pub struct Log {
 }
 
 impl Log {
-    pub fn is_for(&self, name: &str, class: &str) -> bool {
+    pub(crate) fn is_for(&self, name: &str, class: &str) -> bool {
         let is_named = self.zones.is_empty() || self.zones.iter().any(|zone| in_zone(name, zone));
         is_named && (self.classes.is_empty() || self.classes.iter().any(|known| known == class))
     }
@@ -108,7 +108,7 @@ impl Default for Config {
 
 impl Config {
     /// The block with the longest zone that contains the name.
-    pub fn place_of(&self, name: &str) -> Option<usize> {
+    pub(crate) fn place_of(&self, name: &str) -> Option<usize> {
         let zones =
             self.others.iter().enumerate().flat_map(|(at, block)| block.zones.iter().map(move |zone| (at, zone)));
         let fitting = zones.filter(|(_, zone)| in_zone(name, zone));
@@ -117,7 +117,7 @@ impl Config {
 }
 
 impl Forward {
-    pub fn is_for(&self, name: &str) -> bool {
+    pub(crate) fn is_for(&self, name: &str) -> bool {
         in_zone(name, &self.from) && !self.except.iter().any(|zone| in_zone(name, zone))
     }
 }

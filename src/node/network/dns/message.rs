@@ -60,7 +60,7 @@ impl Question {
         Ok(Self { message, name, qtype, rotation: 0 })
     }
 
-    pub fn rotated(self, rotation: usize) -> Self {
+    pub(crate) fn rotated(self, rotation: usize) -> Self {
         Self { rotation, ..self }
     }
 
@@ -77,7 +77,7 @@ impl Question {
     }
 
     /// The query with another ID.
-    pub fn with_id(&self, id: u16) -> Vec<u8> {
+    pub(crate) fn with_id(&self, id: u16) -> Vec<u8> {
         let mut bytes = self.to_vec();
         set_id(&mut bytes, id);
         bytes
@@ -94,7 +94,7 @@ impl Question {
     }
 
     /// The cache key. It includes the transport, because UDP responses may be truncated.
-    pub fn for_cache(&self, over_tcp: bool) -> cache::Question {
+    pub(crate) fn for_cache(&self, over_tcp: bool) -> cache::Question {
         let (metadata, edns) = (&self.message.metadata, &self.message.edns);
         let flags = [
             over_tcp,

@@ -162,7 +162,7 @@ impl Resolver {
     }
 
     /// Forwards the query, or resolves the target of an ExternalName Service.
-    pub async fn answer_later(&self, pending: &Pending) -> Vec<u8> {
+    pub(crate) async fn answer_later(&self, pending: &Pending) -> Vec<u8> {
         let Some(_turn) = self.forwards.try_take(&pending.client.ip().to_string()) else {
             return self.respond(pending, &Verdict::Refused);
         };

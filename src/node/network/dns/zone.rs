@@ -52,7 +52,7 @@ impl Lookup {
         self == kind || self == Self::Any
     }
 
-    pub fn wants_address(self, ip: IpAddr) -> bool {
+    pub(crate) fn wants_address(self, ip: IpAddr) -> bool {
         self.wants(if ip.is_ipv4() { Self::A } else { Self::Aaaa })
     }
 }

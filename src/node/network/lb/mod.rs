@@ -56,14 +56,9 @@ enum AnnounceError {
     Netlink(#[from] NetlinkError),
 }
 
-/// Does what [`start_among`] does, for a machine that does not know its cluster.
-pub fn start(scope: &Scope, node: &str, wanted: watch::Receiver<BTreeSet<IpAddr>>, on_stop: OnStop) {
-    start_among(scope, node, wanted, watch::channel(Peers::default()).1, on_stop);
-}
-
 /// Makes the machine `node` a candidate for the addresses in `wanted` until the scope stops. Returns what is wrong with
 /// them.
-pub fn start_among(
+pub fn start(
     scope: &Scope,
     node: &str,
     wanted: watch::Receiver<BTreeSet<IpAddr>>,

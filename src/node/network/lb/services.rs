@@ -32,7 +32,7 @@ const DELETED_NODES_MAX: usize = 256;
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, is_removed: watch::Receiver<bool>) {
     let (wanted, receiver) = watch::channel(BTreeSet::new());
     let peers = watch::Sender::new(Peers::default());
-    let obstacles = super::start_among(scope, &node, receiver, peers.subscribe(), OnStop::Keep);
+    let obstacles = super::start(scope, &node, receiver, peers.subscribe(), OnStop::Keep);
 
     scope.supervise_with(
         "load balancer obstacles",

@@ -50,14 +50,14 @@ impl Links {
     }
 
     /// Returns the global addresses except floating ones. Addresses that will not last come after the others.
-    pub async fn own_addresses(&self) -> Result<Vec<OwnAddress>, NetlinkError> {
+    pub(crate) async fn own_addresses(&self) -> Result<Vec<OwnAddress>, NetlinkError> {
         let mut messages = self.address_messages().await?;
         messages.sort_by_key(AddressState::of);
         Ok(messages.iter().filter_map(OwnAddress::of).filter(|own| !own.is_floating).collect())
     }
 
     /// Adds or renews a floating address.
-    pub async fn lease_address(&self, link: u32, ip: IpAddr, lifetime: Duration) -> Result<(), NetlinkError> {
+    pub(crate) async fn lease_address(&self, link: u32, ip: IpAddr, lifetime: Duration) -> Result<(), NetlinkError> {
         let mut times = CacheInfo::default();
         times.ifa_valid = lifetime.as_secs() as u32;
         let mut request = self.0.address().add(link, ip, IpNet::from(ip).prefix_len()).replace();
@@ -73,7 +73,7 @@ impl Links {
     }
 
     /// Removes `ip` if the link has it as a floating address.
-    pub async fn remove_floating_address(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
+    pub(crate) async fn remove_floating_address(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
         let floating = Some(OwnAddress { ip, network: ip.into(), link, is_floating: true });
         let found = self.address_messages().await?.into_iter().find(|message| OwnAddress::of(message) == floating);
         let Some(message) = found else { return Ok(()) };

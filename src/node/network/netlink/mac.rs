@@ -10,7 +10,7 @@ pub struct Mac(pub [u8; 6]);
 
 impl Mac {
     /// The same address for the same text, on every machine and after every reboot.
-    pub fn derived_from(text: &str) -> Self {
+    pub(crate) fn derived_from(text: &str) -> Self {
         let digest = Sha256::digest(text.as_bytes());
         // Locally administered, unicast.
         Self([0x0a, digest[0], digest[1], digest[2], digest[3], digest[4]])

@@ -21,9 +21,9 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteProtocol};
 use rtnetlink::{Handle, LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
-pub use self::addresses::OwnAddress;
-pub use self::mac::Mac;
-pub use self::routes::{KnownRoute, Route};
+pub(crate) use self::addresses::OwnAddress;
+pub(crate) use self::mac::Mac;
+pub(crate) use self::routes::Route;
 pub use self::vxlan::Vxlan;
 use super::cni::config::gateway;
 use super::kernel::{self, KernelError};
@@ -124,7 +124,7 @@ impl Links {
     }
 
     /// Ensures that a bridge is up with this MTU. Returns its index.
-    pub async fn ensure_bridge(&self, name: &str, mtu: u32) -> Result<u32, NetlinkError> {
+    pub(crate) async fn ensure_bridge(&self, name: &str, mtu: u32) -> Result<u32, NetlinkError> {
         if let Some(link) = self.link(name).await? {
             let change = LinkUnspec::new_with_index(link.header.index).up();
             let has_mtu = link.attributes.contains(&LinkAttribute::Mtu(mtu));
@@ -215,7 +215,7 @@ impl Links {
     }
 
     /// Adds an address without duplicate address detection.
-    pub async fn add_address(&self, link: u32, address: IpNet) -> Result<(), NetlinkError> {
+    pub(crate) async fn add_address(&self, link: u32, address: IpNet) -> Result<(), NetlinkError> {
         let mut request = self.0.address().add(link, address.addr(), address.prefix_len());
         if address.addr().is_ipv6() {
             request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
@@ -224,7 +224,7 @@ impl Links {
     }
 
     /// Removes an address if the link has it.
-    pub async fn remove_address(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
+    pub(crate) async fn remove_address(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
         let wanted = self.0.address().get().set_link_index_filter(link).set_address_filter(ip);
         let found = std::pin::pin!(wanted.execute()).try_next().await;
         let Some(message) = found.map_err(NetlinkError::change(format!("look up address {ip}")))? else {
@@ -245,7 +245,7 @@ impl Links {
     }
 
     /// Routes `to` through `link`, with the preferred source address `source`.
-    pub async fn route_on_link(&self, to: IpNet, link: u32, source: IpAddr) -> Result<(), NetlinkError> {
+    pub(crate) async fn route_on_link(&self, to: IpNet, link: u32, source: IpAddr) -> Result<(), NetlinkError> {
         let mut route = routes::message(&Route { to, via: None, link: Some(link) });
         // Not one of the overlay's routes.
         route.header.protocol = RouteProtocol::Static;
@@ -253,7 +253,7 @@ impl Links {
         allow_existing(self.0.route().add(route).execute().await, || format!("route {to} on this machine"))
     }
 
-    pub async fn up(&self, link: u32, name: &str) -> Result<(), NetlinkError> {
+    pub(crate) async fn up(&self, link: u32, name: &str) -> Result<(), NetlinkError> {
         self.set(LinkUnspec::new_with_index(link).up().build(), || format!("bring up link {name}")).await
     }
 

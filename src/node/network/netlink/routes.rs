@@ -53,7 +53,7 @@ impl Links {
     }
 
     /// Adds the route, or changes the one to the same network.
-    pub async fn replace_route(&self, route: &Route) -> Result<(), NetlinkError> {
+    pub(crate) async fn replace_route(&self, route: &Route) -> Result<(), NetlinkError> {
         let added = self.0.route().add(message(route)).replace().execute().await;
         added.map_err(NetlinkError::change(format!("add a route to {}", route.to)))
     }
@@ -77,7 +77,7 @@ impl Links {
     }
 
     /// The forwarding database of a VXLAN link: remote addresses by MAC address.
-    pub async fn remotes(&self, link: u32) -> Result<BTreeMap<Mac, IpAddr>, NetlinkError> {
+    pub(crate) async fn remotes(&self, link: u32) -> Result<BTreeMap<Mac, IpAddr>, NetlinkError> {
         Ok(self.entries(link, AddressFamily::Bridge).await?.into_iter().collect())
     }
 
@@ -102,25 +102,25 @@ impl Links {
     }
 
     /// Sets a permanent neighbour entry.
-    pub async fn replace_neighbour(&self, link: u32, ip: IpAddr, mac: Mac) -> Result<(), NetlinkError> {
+    pub(crate) async fn replace_neighbour(&self, link: u32, ip: IpAddr, mac: Mac) -> Result<(), NetlinkError> {
         let entry = self.0.neighbours().add(link, ip).link_layer_address(&mac.0).replace();
         entry.execute().await.map_err(NetlinkError::change(format!("add a neighbour entry for {ip}")))
     }
 
-    pub async fn remove_neighbour(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
+    pub(crate) async fn remove_neighbour(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
         let family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
         let entry = neighbour(link, family, NeighbourAttribute::Destination(ip.into()));
         self.remove_entry(entry, || format!("remove the neighbour entry for {ip}")).await
     }
 
     /// Sets the forwarding entry of `mac` on a VXLAN link.
-    pub async fn replace_remote(&self, link: u32, mac: Mac, machine: IpAddr) -> Result<(), NetlinkError> {
+    pub(crate) async fn replace_remote(&self, link: u32, mac: Mac, machine: IpAddr) -> Result<(), NetlinkError> {
         let entry = self.0.neighbours().add_bridge(link, &mac.0).destination(machine);
         let entry = entry.flags(NeighbourFlags::Own).replace();
         entry.execute().await.map_err(NetlinkError::change(format!("add a forwarding entry to {machine}")))
     }
 
-    pub async fn remove_remote(&self, link: u32, mac: Mac) -> Result<(), NetlinkError> {
+    pub(crate) async fn remove_remote(&self, link: u32, mac: Mac) -> Result<(), NetlinkError> {
         let mut entry = neighbour(link, AddressFamily::Bridge, NeighbourAttribute::LinkLayerAddress(mac.0.to_vec()));
         entry.header.flags = NeighbourFlags::Own;
         self.remove_entry(entry, || format!("remove the forwarding entry for {mac}")).await

@@ -25,7 +25,7 @@ impl Links {
     /// Creates or updates the link. Returns its index.
     ///
     /// The link is recreated if an immutable setting differs.
-    pub async fn ensure_vxlan(&self, wanted: &Vxlan<'_>) -> Result<u32, NetlinkError> {
+    pub(crate) async fn ensure_vxlan(&self, wanted: &Vxlan<'_>) -> Result<u32, NetlinkError> {
         if let Some(link) = self.link(wanted.name).await? {
             let index = link.header.index;
             if is_like(&link, wanted) {

@@ -59,7 +59,7 @@ impl FromStr for Key {
 
 impl Links {
     /// Ensures that a WireGuard link is up. Returns its index and alias.
-    pub async fn ensure_wireguard(&self, name: &str, mtu: u32) -> Result<(u32, Option<String>), NetlinkError> {
+    pub(crate) async fn ensure_wireguard(&self, name: &str, mtu: u32) -> Result<(u32, Option<String>), NetlinkError> {
         if self.link(name).await?.is_none() {
             let made = self.0.link().add(LinkWireguard::new(name).mtu(mtu).up().build()).execute().await;
             made.map_err(NetlinkError::change(format!("make WireGuard link {name}")))?;
@@ -78,7 +78,7 @@ impl Links {
     }
 
     /// Sets the link's alias.
-    pub async fn set_alias(&self, link: u32, alias: &str) -> Result<(), NetlinkError> {
+    pub(crate) async fn set_alias(&self, link: u32, alias: &str) -> Result<(), NetlinkError> {
         self.set(LinkUnspec::new_with_index(link).alias(alias).build(), || format!("note {alias:?} on a link")).await
     }
 }
@@ -142,7 +142,7 @@ impl Wireguard {
     }
 
     /// Sets a new private key and the listen port.
-    pub fn renew_key(&mut self, link: &str, port: u16) -> io::Result<()> {
+    pub(crate) fn renew_key(&mut self, link: &str, port: u16) -> io::Result<()> {
         let mut private: [u8; 32] = random_bytes();
         // Curve25519 clamping.
         private[0] &= 0xf8;

@@ -1,6 +1,6 @@
 //! nftables: typed expressions, atomic transactions, and tables that are updated incrementally.
 
-pub mod expr;
+pub(crate) mod expr;
 pub mod monitor;
 mod program;
 mod report;
@@ -12,15 +12,15 @@ mod transaction;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use nftables::schema::SetType;
 use nftables::types::NfFamily;
 
 pub(crate) use self::program::run;
 pub use self::program::use_programs;
 pub(crate) use self::report::Reporter;
 pub use self::report::{SOURCE_FILTER_FAILS, UNFIT_HOST_NFT};
-pub use self::table::{ApplyError, Rules, Table};
-pub use self::transaction::Transaction;
+pub use self::table::Table;
+pub(crate) use self::table::{ApplyError, Rules};
+pub(crate) use self::transaction::Transaction;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
@@ -35,7 +35,7 @@ impl Family {
         if ip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    pub fn of_network(network: &IpNet) -> Self {
+    pub(crate) fn of_network(network: &IpNet) -> Self {
         Self::of(network.addr())
     }
 
@@ -47,15 +47,8 @@ impl Family {
         }
     }
 
-    pub fn address_type(self) -> SetType {
-        match self {
-            Self::V4 => SetType::Ipv4Addr,
-            Self::V6 => SetType::Ipv6Addr,
-        }
-    }
-
     /// Family of tables that process only these packets.
-    pub fn of_tables(self) -> NfFamily {
+    pub(crate) fn of_tables(self) -> NfFamily {
         match self {
             Self::V4 => NfFamily::IP,
             Self::V6 => NfFamily::IP6,

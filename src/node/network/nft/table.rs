@@ -119,7 +119,7 @@ impl<R: Rules> Table<R> {
         if is_listed || !listing.status.success() { self.remove().await } else { Ok(()) }
     }
 
-    pub fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.last.is_some()
     }
 }

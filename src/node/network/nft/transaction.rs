@@ -82,7 +82,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Removes the table if it exists.
-    pub fn remove_table(&mut self) {
+    pub(crate) fn remove_table(&mut self) {
         let (family, name) = (self.family, self.table);
         let table = || NfListObject::Table(Table { family, name: name.into(), handle: None });
         // Deleting a missing table would fail.
@@ -90,7 +90,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Removes the table and creates an empty one.
-    pub fn replace_table(&mut self) {
+    pub(crate) fn replace_table(&mut self) {
         self.remove_table();
         self.add(NfListObject::Table(Table { family: self.family, name: self.table.into(), handle: None }));
     }
@@ -99,12 +99,12 @@ impl<'a> Transaction<'a> {
         Chain { family: self.family, table: self.table.into(), name: name.into(), ..Chain::default() }
     }
 
-    pub fn add_chain(&mut self, name: &'a str) {
+    pub(crate) fn add_chain(&mut self, name: &'a str) {
         self.add(NfListObject::Chain(self.chain(name)));
     }
 
     /// A chain at a netfilter hook.
-    pub fn add_base_chain(&mut self, name: &'a str, kind: NfChainType, hook: NfHook, priority: i32) {
+    pub(crate) fn add_base_chain(&mut self, name: &'a str, kind: NfChainType, hook: NfHook, priority: i32) {
         self.add(NfListObject::Chain(Chain {
             _type: Some(kind),
             hook: Some(hook),
@@ -114,15 +114,15 @@ impl<'a> Transaction<'a> {
         }));
     }
 
-    pub fn flush_chain(&mut self, name: &'a str) {
+    pub(crate) fn flush_chain(&mut self, name: &'a str) {
         self.push(NfCmd::Flush(FlushObject::Chain(self.chain(name))));
     }
 
-    pub fn delete_chain(&mut self, name: &'a str) {
+    pub(crate) fn delete_chain(&mut self, name: &'a str) {
         self.push(NfCmd::Delete(NfListObject::Chain(self.chain(name))));
     }
 
-    pub fn add_rule(&mut self, chain: &'a str, statements: Vec<Statement<'a>>) {
+    pub(crate) fn add_rule(&mut self, chain: &'a str, statements: Vec<Statement<'a>>) {
         let (table, expr) = (self.table.into(), statements.into());
         self.add(NfListObject::Rule(Rule { family: self.family, table, chain: chain.into(), expr, ..Rule::default() }));
     }
@@ -132,19 +132,19 @@ impl<'a> Transaction<'a> {
         Set { family: self.family, table: self.table.into(), name: name.into(), set_type, ..Set::default() }
     }
 
-    pub fn add_set(&mut self, name: &'a str, types: &'a [SetType]) {
+    pub(crate) fn add_set(&mut self, name: &'a str, types: &'a [SetType]) {
         self.add(NfListObject::Set(Box::new(self.set(name, types))));
     }
 
     /// A set of networks, which must not overlap.
-    pub fn add_networks(&mut self, name: &'a str, types: &'a [SetType], networks: Vec<Expression<'a>>) {
+    pub(crate) fn add_networks(&mut self, name: &'a str, types: &'a [SetType], networks: Vec<Expression<'a>>) {
         let flags = Some(HashSet::from([SetFlag::Interval]));
         let elem = (!networks.is_empty()).then(|| networks.into());
         self.add(NfListObject::Set(Box::new(Set { flags, elem, ..self.set(name, types) })));
     }
 
     /// A set that rules add addresses to. They expire after `timeout_secs`.
-    pub fn add_memory(&mut self, name: &'a str, types: &'a [SetType], timeout_secs: u32, size: u32) {
+    pub(crate) fn add_memory(&mut self, name: &'a str, types: &'a [SetType], timeout_secs: u32, size: u32) {
         let set = self.set(name, types);
         // nft adds the flag `dynamic` itself where a rule updates the set; before 1.1 it does not read it from JSON.
         let flags = Some(HashSet::from([SetFlag::Timeout]));
@@ -152,11 +152,11 @@ impl<'a> Transaction<'a> {
     }
 
     /// The name identifies the set; the syntax requires any type.
-    pub fn delete_set(&mut self, name: &'a str) {
+    pub(crate) fn delete_set(&mut self, name: &'a str) {
         self.push(NfCmd::Delete(NfListObject::Set(Box::new(self.set(name, &[SetType::Ipv4Addr])))));
     }
 
-    pub fn add_verdict_map(&mut self, name: &'a str, types: &'a [SetType]) {
+    pub(crate) fn add_verdict_map(&mut self, name: &'a str, types: &'a [SetType]) {
         let (family, table) = (self.family, self.table);
         let map = VerdictMap::Map { family, table, name, r#type: key(types), map: "verdict" };
         self.commands.push(Command::AddVerdictMap { add: map });
@@ -168,14 +168,14 @@ impl<'a> Transaction<'a> {
     }
 
     /// Adds elements to a set, or pairs of key and value to a map.
-    pub fn add_elements(&mut self, set: &'a str, elements: Vec<Expression<'a>>) {
+    pub(crate) fn add_elements(&mut self, set: &'a str, elements: Vec<Expression<'a>>) {
         if !elements.is_empty() {
             self.add(self.elements(set, elements));
         }
     }
 
     /// Adds the addresses that `sets` have in the output of `nft -j list`. Their timeouts begin anew.
-    pub fn restore_elements(&mut self, sets: &[&'a str], listing: &[u8]) {
+    pub(crate) fn restore_elements(&mut self, sets: &[&'a str], listing: &[u8]) {
         // Without a listing there is no table, and nothing to restore.
         let Ok(Listing { nftables: objects }) = serde_json::from_slice(listing) else { return };
         let sets: HashSet<&'a str> = sets.iter().copied().collect();
@@ -187,7 +187,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    pub fn delete_elements(&mut self, set: &'a str, keys: Vec<Expression<'a>>) {
+    pub(crate) fn delete_elements(&mut self, set: &'a str, keys: Vec<Expression<'a>>) {
         if !keys.is_empty() {
             self.push(NfCmd::Delete(self.elements(set, keys)));
         }

@@ -22,7 +22,7 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-pub use self::apply::LinkNames;
+pub(crate) use self::apply::LinkNames;
 pub use self::peer::pod_cidrs;
 
 use self::apply::{Kernel, Tunnel};
@@ -79,11 +79,6 @@ pub struct Api {
     /// Writes as this node.
     pub client: Client,
     pub recorder: EventRecorder,
-}
-
-/// The initial MTU of pods.
-pub async fn pod_mtu(config: &Config, node_ips: &[IpAddr]) -> u32 {
-    pod_mtu_after(config, node_ips, None).await
 }
 
 /// Pods keep their MTU, so it must also fit an interface that comes up later. `previous` is that of the last start.

@@ -42,7 +42,7 @@ pub struct IngressPeer {
 
 impl Ingress {
     /// `nodes` contains all Nodes, and `cluster` policies and namespaces. `None` if no policy selects the ingress.
-    pub fn as_peer(&self, nodes: &Snapshot, cluster: &Snapshot, own_name: &str) -> Option<IngressPeer> {
+    pub(crate) fn as_peer(&self, nodes: &Snapshot, cluster: &Snapshot, own_name: &str) -> Option<IngressPeer> {
         let pod = SystemPod::traefik(cluster);
         let selects_pod = |policy: &ObjectView<NetworkPolicy>| {
             policy.spec.ingress.iter().any(|rule| pod.is_among(policy.namespace(), &rule.peers))
@@ -81,7 +81,7 @@ impl Ingress {
 
 impl IngressPeer {
     /// The addresses of the ingress that a rule for incoming traffic admits. `blocks` are those of its `peers`.
-    pub fn admitted(&self, namespace: &str, peers: &[PolicyPeer], blocks: &[IpNet]) -> Vec<IpAddr> {
+    pub(crate) fn admitted(&self, namespace: &str, peers: &[PolicyPeer], blocks: &[IpNet]) -> Vec<IpAddr> {
         let is_selected = self.pod.is_among(namespace, peers);
         // A rule that admits a node by its address must not lose the ingress because of somebody else's policy.
         let is_in_blocks = |usual: IpAddr| blocks.iter().any(|block| block.contains(&usual));

@@ -6,7 +6,7 @@
 //! node's own DNS server, ingress and relay. `spoofing` keeps pods from forging their source addresses.
 
 mod blocks;
-pub mod gate;
+pub(crate) mod gate;
 pub mod ingress;
 pub mod model;
 mod peers;

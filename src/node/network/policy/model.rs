@@ -85,7 +85,7 @@ pub type Starting = BTreeMap<String, Vec<IpAddr>>;
 
 /// The namespaces whose pods the model of a node reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PeerNamespaces {
+pub(crate) enum PeerNamespaces {
     All,
     Only(BTreeSet<String>),
 }
@@ -119,7 +119,7 @@ impl PeerNamespaces {
 }
 
 /// The namespaces that the policies of the pods of `node` name as peers.
-pub fn peer_namespaces(own: &Snapshot, cluster: &Snapshot, node: &str) -> PeerNamespaces {
+pub(crate) fn peer_namespaces(own: &Snapshot, cluster: &Snapshot, node: &str) -> PeerNamespaces {
     let mut needed = PeerNamespaces::Only(BTreeSet::new());
     let mut seen = BTreeSet::new();
     for pod in local_pods(own, cluster, node) {

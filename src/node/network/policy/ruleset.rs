@@ -120,12 +120,7 @@ pub fn table(name: &str) -> Table<Ruleset> {
     Table::new(NfFamily::INet, name, FORWARD)
 }
 
-/// Builds the ruleset of `model`.
-pub fn ruleset(table: &Arc<str>, model: &Model) -> Ruleset {
-    of_node(table, model, None, &[])
-}
-
-/// Builds the ruleset of `model` for a node whose bridge and own services are known.
+/// Builds the ruleset of `model` for a node with this bridge and these services of its own.
 pub(super) fn of_node(table: &Arc<str>, model: &Model, bridge: Option<&str>, listeners: &[Listener]) -> Ruleset {
     let mut content = Content { source_nats: model.source_nats.clone(), ..Content::default() };
     listeners.iter().for_each(|listener| content.guard(listener));

@@ -29,7 +29,7 @@ fn allowed(pods: &[&str], blocks: &[&str], ports: &[(u16, u16)]) -> Allowed {
 
 fn rules(pods: Vec<IsolatedPod>, allowed: Vec<Allowed>) -> Ruleset {
     let policies = pods.iter().map(|pod| ((pod.direction, "shop/web".to_owned()), allowed.clone())).collect();
-    ruleset(&"t".into(), &Model { pods, policies, source_nats: Vec::new() })
+    of_node(&"t".into(), &Model { pods, policies, source_nats: Vec::new() }, None, &[])
 }
 
 fn check(before: &Ruleset, after: &Ruleset, expected: Expect) {
@@ -165,7 +165,7 @@ fn deleting_a_policy_removes_its_chains_and_sets() {
 #[test]
 fn the_ingress_has_its_own_source_address_only_while_that_is_needed() {
     let nat = SourceNat { user_id: 65_520, destinations: "10.42.0.0/16".parse().unwrap(), address: ip("10.42.3.1") };
-    let with_nat = ruleset(&"t".into(), &Model { source_nats: vec![nat], ..Model::default() });
+    let with_nat = of_node(&"t".into(), &Model { source_nats: vec![nat], ..Model::default() }, None, &[]);
     let open = rules(Vec::new(), Vec::new());
     check(
         &open,

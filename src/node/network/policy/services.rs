@@ -22,7 +22,7 @@ const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// CoreDNS's pod gives these names to port 53.
 const DNS_PORTS: [(Protocol, &str); 2] = [(Protocol::Udp, "dns"), (Protocol::Tcp, "dns-tcp")];
 /// The usual ports of the ingress, each with the number and the name that it has in Traefik's pod.
-pub const TRAEFIK_PORTS: [(u16, u16, &str); 2] = [(80, 8000, "web"), (443, 8443, "websecure")];
+pub(crate) const TRAEFIK_PORTS: [(u16, u16, &str); 2] = [(80, 8000, "web"), (443, 8443, "websecure")];
 
 /// The built-in DNS server.
 #[derive(Clone, Debug, Default)]

@@ -79,7 +79,7 @@ pub struct Protected {
 impl Protected {
     /// Returns `None` if there is no policy to get around. `cluster` contains the policies of all nodes, because a
     /// forged packet may go to any node.
-    pub fn by_policies(cluster: &Snapshot, model: &Model, cluster_cidrs: &[IpNet]) -> Option<Self> {
+    pub(crate) fn by_policies(cluster: &Snapshot, model: &Model, cluster_cidrs: &[IpNet]) -> Option<Self> {
         let policies = cluster.list::<NetworkPolicy>("");
         if policies.is_empty() && model.pods.is_empty() {
             return None;

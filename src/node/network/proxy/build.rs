@@ -48,7 +48,7 @@ pub struct Builder {
 
 impl Builder {
     /// The addresses in the Node's status.
-    pub fn node_ips(&self) -> &[IpAddr] {
+    pub(crate) fn node_ips(&self) -> &[IpAddr] {
         self.location.as_ref().map_or(&[], |location| &location.ips)
     }
 

@@ -34,7 +34,7 @@ pub struct SyncStatus {
 
 impl SyncStatus {
     /// Whether no change has been pending for too long.
-    pub fn is_current(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_current(&self, now: Timestamp) -> bool {
         self.pending_since.is_none_or(|since| now.secs_since(since) < DELAY_SECS_MAX)
     }
 }
@@ -60,7 +60,7 @@ impl Progress {
     }
 
     /// The oldest pending change and the latest update of any family.
-    pub fn overall(&self) -> SyncStatus {
+    pub(crate) fn overall(&self) -> SyncStatus {
         SyncStatus {
             pending_since: self.0.values().filter_map(|status| status.pending_since).min(),
             updated: self.0.values().map(|status| status.updated).max().unwrap_or(Timestamp::UNIX_EPOCH),

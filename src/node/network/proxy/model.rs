@@ -35,7 +35,7 @@ pub struct Node {
 
 impl Node {
     /// The IP family of all its addresses.
-    pub fn family(&self) -> Family {
+    pub(crate) fn family(&self) -> Family {
         Family::of_network(&self.service_cidr)
     }
 }
@@ -75,7 +75,7 @@ pub struct Model {
 
 impl Model {
     /// Where `services` has the ports of `namespace/name`, or would have them.
-    pub fn ports_of(&self, service: &str) -> Range<usize> {
+    pub(crate) fn ports_of(&self, service: &str) -> Range<usize> {
         let start = self.services.partition_point(|port| port.service.as_str() < service);
         start..self.services.partition_point(|port| port.service.as_str() <= service)
     }

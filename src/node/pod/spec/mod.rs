@@ -8,7 +8,7 @@ pub mod volume;
 
 use serde::Deserialize;
 
-pub use container::{Container, ContainerSecurity, EnvVar, Handler, Lifecycle, Probe, Resources, VolumeMount};
+pub use container::{Container, EnvVar, Handler, Lifecycle, Probe, Resources, VolumeMount};
 pub use volume::{EmptyDir, KeyToPath, Volume};
 
 use skiff_object::view::{Affinity, Reference, Toleration};

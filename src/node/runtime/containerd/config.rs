@@ -8,7 +8,7 @@ use crate::cgroup_driver::CgroupDriver;
 use skiff_cri::paths::Paths;
 
 /// Those that containerd has built in.
-pub const SNAPSHOTTERS: [&str; 7] = ["overlayfs", "native", "btrfs", "devmapper", "zfs", "erofs", "blockfile"];
+pub(crate) const SNAPSHOTTERS: [&str; 7] = ["overlayfs", "native", "btrfs", "devmapper", "zfs", "erofs", "blockfile"];
 /// They would log errors on most machines.
 const DISABLED_SNAPSHOTTERS: [&str; 4] = ["aufs", "btrfs", "devmapper", "zfs"];
 

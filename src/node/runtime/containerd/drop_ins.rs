@@ -66,12 +66,12 @@ fn parse(text: &str) -> Result<Table, String> {
 }
 
 impl DropIns {
-    pub fn has_plugin(&self, name: &str) -> bool {
+    pub(crate) fn has_plugin(&self, name: &str) -> bool {
         self.0.get("proxy_plugins").is_some_and(|plugins| plugins.get(name).is_some())
     }
 
     /// Whether a file has settings for this runtime handler.
-    pub fn has_handler(&self, handler: &str) -> bool {
+    pub(crate) fn has_handler(&self, handler: &str) -> bool {
         let keys = ["io.containerd.grpc.v1.cri", "containerd", "runtimes", handler];
         self.0
             .get("plugins")

@@ -15,9 +15,9 @@ use skiff_object::Timestamp;
 /// Name of the pause image. Increase the tag when its content changes.
 pub const PAUSE_IMAGE: &str = "skiff.local/pause:1";
 
-pub const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
-pub const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
-pub const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(crate) const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
+pub(crate) const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
+pub(crate) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Content and its digest.
 #[derive(Clone, Debug)]

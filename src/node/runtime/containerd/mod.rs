@@ -14,13 +14,13 @@ mod environment;
 pub mod events;
 pub mod image;
 mod log;
-pub mod oci;
+pub(crate) mod oci;
 pub mod pause;
 pub mod runtimes;
 pub mod selinux;
 pub mod shim;
 pub mod store;
-pub mod unpack;
+pub(crate) mod unpack;
 pub mod view;
 
 use std::ffi::OsStr;
@@ -110,7 +110,7 @@ impl Options {
 const DROP_IN_DIR: &str = "agent/etc/containerd/config.toml.d";
 
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     #[error(transparent)]
     DropIn(#[from] drop_ins::DropInError),
     #[error(
@@ -326,7 +326,7 @@ fn probe_machine(paths: &Paths, cgroup_driver: CgroupDriver, own_shim: Option<Pa
 }
 
 /// Whether this process holds CAP_SYS_RESOURCE.
-pub fn can_lower_oom_score() -> bool {
+pub(crate) fn can_lower_oom_score() -> bool {
     const CAP_SYS_RESOURCE: u32 = 24;
     has_capability(CAP_SYS_RESOURCE)
 }

@@ -49,17 +49,17 @@ pub struct RootFs {
 
 impl Descriptor {
     /// Whether the blob is a [`Manifest`].
-    pub fn has_children(&self) -> bool {
+    pub(crate) fn has_children(&self) -> bool {
         self.media_type.contains(".manifest.") || self.media_type.contains(".index.")
     }
 
-    pub fn is_native(&self) -> bool {
+    pub(crate) fn is_native(&self) -> bool {
         self.platform.as_ref().is_none_or(Platform::is_native)
     }
 }
 
 impl Platform {
-    pub fn is_native(&self) -> bool {
+    pub(crate) fn is_native(&self) -> bool {
         self.architecture.is_empty() || (self.os == "linux" && self.architecture == skiff_base::platform::arch())
     }
 }

@@ -10,7 +10,7 @@ const LOAD_ADDRESS: u64 = 0x40_0000;
 
 /// Supported architectures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arch {
+pub(crate) enum Arch {
     Amd64,
     Arm64,
     Arm,
@@ -33,7 +33,7 @@ impl Arch {
 }
 
 /// The executable file.
-pub fn elf(arch: Arch) -> Vec<u8> {
+pub(crate) fn elf(arch: Arch) -> Vec<u8> {
     const EABI_5: u64 = 5 << 24;
     const EXECUTABLE: (u64, usize) = (2, 2);
     const LOAD: (u64, usize) = (1, 4);

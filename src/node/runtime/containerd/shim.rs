@@ -69,7 +69,7 @@ pub(crate) fn unpacked_shim(data_dir: &Path) -> PathBuf {
 }
 
 /// Chooses as [`shim_of_node`] does, for a node that has unpacked no shim of a build from source.
-pub fn own_shim(choice: Option<&ShimChoice>) -> Result<Option<PathBuf>, MissingShim> {
+pub(crate) fn own_shim(choice: Option<&ShimChoice>) -> Result<Option<PathBuf>, MissingShim> {
     choose(choice, embedded_programs())
 }
 

@@ -57,7 +57,7 @@ impl Store {
     }
 
     /// For writing. [`Store::release`] must follow.
-    pub async fn leased(channel: Channel, now: Timestamp) -> Result<Self, ImageError> {
+    pub(crate) async fn leased(channel: Channel, now: Timestamp) -> Result<Self, ImageError> {
         let labels = [("containerd.io/gc.expire".to_owned(), (now + LEASE_TTL).to_string())].into();
         let request = in_namespace(api::CreateRequest { id: String::new(), labels });
         let lease = LeasesClient::new(channel.clone()).create(request).await?.into_inner().lease;
@@ -146,7 +146,7 @@ impl Store {
         Ok(self.content().read(request).await?.into_inner().map(|answer| Ok(answer?.data.into())).boxed())
     }
 
-    pub async fn read_json<T: DeserializeOwned>(&self, blob: &Descriptor) -> Result<T, ImageError> {
+    pub(crate) async fn read_json<T: DeserializeOwned>(&self, blob: &Descriptor) -> Result<T, ImageError> {
         parse(self.read(&blob.digest).await?).await
     }
 
@@ -171,7 +171,7 @@ impl Store {
         }))
     }
 
-    pub async fn tag(&self, name: &str, target: &Descriptor) -> Result<(), ImageError> {
+    pub(crate) async fn tag(&self, name: &str, target: &Descriptor) -> Result<(), ImageError> {
         // Without the label for managed images, CRI adds it and also names the image by its ID.
         let image = Some(api::Image { name: name.into(), target: Some(target.into()), ..Default::default() });
         let request = self.request(api::CreateImageRequest { image: image.clone(), ..Default::default() });
@@ -181,7 +181,7 @@ impl Store {
         Ok(())
     }
 
-    pub async fn untag(&self, name: &str) -> Result<(), ImageError> {
+    pub(crate) async fn untag(&self, name: &str) -> Result<(), ImageError> {
         let request = self.request(api::DeleteImageRequest { name: name.into(), ..Default::default() });
         unless(Code::NotFound, self.images().delete(request).await).map(drop)
     }

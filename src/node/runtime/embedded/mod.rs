@@ -14,10 +14,11 @@ use std::path::{Path, PathBuf};
 use skiff_base::error::ErrorChain;
 use skiff_cri::paths::{Paths, find_program};
 
-pub use self::payload::{Payload, PayloadError};
+pub use self::payload::Payload;
+pub(crate) use self::payload::PayloadError;
 pub(crate) use self::shim::will_use_shim;
 pub use self::shim::{carries_shim, prepare_shim};
-pub use self::unpack::UnpackError;
+pub(crate) use self::unpack::UnpackError;
 use self::versions::Versions;
 
 const EXECUTABLE: &str = "/proc/self/exe";

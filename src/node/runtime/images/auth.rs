@@ -42,7 +42,7 @@ pub fn matching(image: &str, secrets: &[PullSecret]) -> Vec<Credential> {
 }
 
 /// The credentials whose keys match `image`.
-pub fn closest_first(image: &str, credentials: impl Iterator<Item = (String, Credential)>) -> Vec<Credential> {
+pub(crate) fn closest_first(image: &str, credentials: impl Iterator<Item = (String, Credential)>) -> Vec<Credential> {
     let mut found: Vec<_> = credentials.filter(|(place, _)| is_for(place, image)).collect();
     found.sort_by_key(|(place, _)| {
         let (host, prefix) = split_place(place);
@@ -52,7 +52,7 @@ pub fn closest_first(image: &str, credentials: impl Iterator<Item = (String, Cre
 }
 
 /// Whether a key such as `*.example.com/team` matches `image`.
-pub fn is_for(place: &str, image: &str) -> bool {
+pub(crate) fn is_for(place: &str, image: &str) -> bool {
     let full = Reference::parse(image);
     let (host, prefix) = split_place(place);
     // For Docker Hub, a key may name `web` with or without `library/`.

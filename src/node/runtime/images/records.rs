@@ -109,14 +109,9 @@ impl PullRecords {
         Self { dir: kubelet_dir.join("image_manager"), writing: Mutex::default() }
     }
 
-    /// Writes the intent to pull `name`.
-    pub fn begin(&self, name: &str) -> Result<(), FileError> {
-        self.begin_over(name, None)
-    }
-
-    /// Writes the intent while the image with the ID `present` has that name. A preloaded image stays open to all pods,
+    /// Writes the intent to pull `name`, while the image with the ID `present` has that name. A preloaded image stays open to all pods,
     /// also if the pull hangs or is interrupted: an offline node could never pull it again.
-    pub fn begin_over(&self, name: &str, present: Option<&str>) -> Result<(), FileError> {
+    pub fn begin(&self, name: &str, present: Option<&str>) -> Result<(), FileError> {
         let preloaded = present.filter(|id| matches!(self.known(name, id), Ok(Known::Preloaded)));
         let kind = TypeMeta::of("ImagePullIntent");
         let intent = Intent { kind, image: name.into(), preloaded_image_ref: preloaded.map(str::to_owned) };
@@ -314,7 +309,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
         assert_eq!(records.known("reg/app:1", "id").unwrap(), Known::Preloaded);
-        records.begin("reg/app:1").unwrap();
+        records.begin("reg/app:1", None).unwrap();
         assert_eq!(records.known("reg/app:1", "id").unwrap(), Known::Pulled(Access::default()));
         records.end("reg/app:1", Some(("id", &Access::of(Some(&secret("a", "1"))))), at(1)).unwrap();
 
@@ -343,7 +338,7 @@ mod tests {
     fn an_interrupted_pull_grants_no_access() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
-        records.begin("app:1").unwrap();
+        records.begin("app:1", None).unwrap();
         let image = Image { id: "id".into(), repo_tags: vec!["app:1".into()], ..Default::default() };
         records.recover(&[image], at(1)).unwrap();
         assert_eq!(records.count(), (0, 1));
@@ -359,7 +354,7 @@ mod tests {
     fn a_pull_takes_no_preloaded_image_away_and_opens_no_other() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
-        records.begin_over("app:1", Some("old")).unwrap();
+        records.begin("app:1", Some("old")).unwrap();
         assert_eq!(records.known("app:1", "old").unwrap(), Known::Preloaded);
         assert_eq!(records.known("app:1", "new").unwrap(), Known::Pulled(Access::default()));
 
@@ -368,8 +363,8 @@ mod tests {
         assert_eq!(records.count(), (0, 0));
 
         // A second pull begins when the first has brought its image, but not yet written its record.
-        records.begin_over("app:1", Some("old")).unwrap();
-        records.begin_over("app:1", Some("new")).unwrap();
+        records.begin("app:1", Some("old")).unwrap();
+        records.begin("app:1", Some("new")).unwrap();
         assert_eq!(records.known("app:1", "new").unwrap(), Known::Pulled(Access::default()));
     }
 

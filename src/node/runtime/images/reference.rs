@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub const DEFAULT_REGISTRY: &str = "docker.io";
+pub(crate) const DEFAULT_REGISTRY: &str = "docker.io";
 const TAG_CHARS_MAX: usize = 128;
 
 /// Displays as the name under which containerd stores the image.
@@ -28,11 +28,11 @@ impl Reference {
         self.version.strip_prefix('@')
     }
 
-    pub fn with_digest(&self, digest: &str) -> Self {
+    pub(crate) fn with_digest(&self, digest: &str) -> Self {
         Self { version: format!("@{digest}"), ..self.clone() }
     }
 
-    pub fn with_registry(&self, registry: &str) -> Self {
+    pub(crate) fn with_registry(&self, registry: &str) -> Self {
         Self { registry: registry.into(), ..self.clone() }
     }
 }

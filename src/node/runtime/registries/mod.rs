@@ -4,7 +4,7 @@
 //! alias registry that has only the mirror's endpoints, and renames the image.
 
 mod file;
-pub mod hosts;
+pub(crate) mod hosts;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -67,7 +67,7 @@ struct Tls {
 
 impl Registries {
     /// The name to pull `image` by, if a rewrite matches it.
-    pub fn rewrite(&self, image: &Reference) -> Option<Reference> {
+    pub(crate) fn rewrite(&self, image: &Reference) -> Option<Reference> {
         let (index, mirror) = self.mirror(&image.registry).filter(|(_, mirror)| !mirror.endpoint.is_empty())?;
         let old = Some(image.repository.as_str()).filter(|name| name.is_ascii())?;
         let (pattern, replacement) = mirror.rewrite.iter().find(|(pattern, _)| pattern.is_match(old))?;
@@ -83,7 +83,7 @@ impl Registries {
     }
 
     /// Whether nodes share the images of `registry`: those under `mirrors`, or all if there are none.
-    pub fn is_shared(&self, registry: &str) -> bool {
+    pub(crate) fn is_shared(&self, registry: &str) -> bool {
         !registry.ends_with(ALIAS_DOMAIN) && (self.mirrors.is_empty() || self.mirror(registry).is_some())
     }
 

@@ -6,9 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Source;
 use crate::copies::{Copies, InUse};
-use crate::copy::copy_tree_unsynced;
 use crate::disk::Disk;
 use crate::old_directories::make_room;
 use crate::operations;
@@ -75,16 +73,6 @@ impl Draft {
         })
     }
 
-    /// Fills it with reflinks. Fails rather than copy data, or when `is_cancelled`.
-    pub fn reflink(&self, source: &Source, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
-        let go_on = |bytes: u64| match bytes {
-            _ if is_cancelled() => Err(io::Error::other("the copy was cancelled")),
-            0 => Ok(()),
-            _ => Err(io::Error::other("a file cannot have reflinks")),
-        };
-        copy_tree_unsynced(source.dir(), &self.dir, &go_on).map(drop)
-    }
-
     /// Gives it its name, durably, and its size limit.
     pub fn commit(&self, limit_bytes: u64) -> io::Result<()> {
         rustix::fs::syncfs(&self.dir)?;
@@ -106,9 +94,6 @@ impl Draft {
         Ok(Self { dir: volume.new_draft()?, volume, path, state: state.to_owned(), _in_use: in_use })
     }
 }
-
-#[cfg(test)]
-mod mounted_tests;
 
 #[cfg(test)]
 mod tests {

@@ -22,14 +22,8 @@ pub struct Room {
 }
 
 impl Room {
-    /// Measures the room without regard to old directories.
-    pub fn of(dir: &Dir) -> io::Result<Self> {
-        let disk = disk_of(dir)?;
-        Ok(Self::on(&disk, reserve_of_pods(dir, &disk)))
-    }
-
     /// `state` is the kubelet's directory, which has the records of the old directories.
-    pub fn beside_old_directories(dir: &Dir, state: &Path) -> io::Result<Self> {
+    pub fn of(dir: &Dir, state: &Path) -> io::Result<Self> {
         let disk = disk_of(dir)?;
         let of_pods = reserve_of_pods(dir, &disk);
         let of_old = old_directories::reserve_on(state, &dir.handle(), &disk)?;

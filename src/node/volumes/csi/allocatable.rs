@@ -35,7 +35,7 @@ pub async fn monitor(ctx: &Context, socket: &Path) {
 }
 
 /// Whether the driver has refused to attach the volume because the node is full, although the scheduler saw room.
-pub async fn is_exceeded(ctx: &Context, driver: &Tree, attachment: &str) -> bool {
+pub(crate) async fn is_exceeded(ctx: &Context, driver: &Tree, attachment: &str) -> bool {
     if period(driver).is_none() {
         return false;
     }

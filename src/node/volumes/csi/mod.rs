@@ -36,7 +36,7 @@ pub struct Registered {
 
 /// A connection to a driver.
 #[derive(Clone)]
-pub struct Driver {
+pub(crate) struct Driver {
     connection: Arc<Connection>,
     endpoint: PathBuf,
 }

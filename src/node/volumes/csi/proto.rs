@@ -7,7 +7,7 @@ use skiff_cri::plugin::Empty;
 pub type Map = BTreeMap<String, String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AccessMode {
+pub(crate) enum AccessMode {
     SingleNodeWriter = 1,
     MultiNodeReaderOnly = 3,
     MultiNodeMultiWriter = 5,

@@ -25,7 +25,7 @@ use skiff_object::view::{CsiDriver, VolumeAttachment};
 use skiff_pod::spec::NodePod;
 use skiff_pod::spec::volume::CsiSource;
 
-pub const PLUGIN: &str = "kubernetes.io~csi";
+pub(crate) const PLUGIN: &str = "kubernetes.io~csi";
 const GLOBAL_DIR: &str = "plugins/kubernetes.io/csi";
 const DRIVER_POLL_PERIOD: Duration = Duration::from_secs(5);
 

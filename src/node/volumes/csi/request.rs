@@ -25,12 +25,12 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    pub fn is_inline(&self) -> bool {
+    pub(crate) fn is_inline(&self) -> bool {
         self.wanted.claim.is_none()
     }
 
     /// Inline volumes take their parameters from whoever creates a pod, so a driver has to allow them.
-    pub fn check_lifecycle_mode(&self) -> Result<(), CsiError> {
+    pub(crate) fn check_lifecycle_mode(&self) -> Result<(), CsiError> {
         let mode = if self.is_inline() { "Ephemeral" } else { "Persistent" };
         let is_allowed = match &self.spec {
             Some(spec) => spec.volume_lifecycle_modes.iter().any(|allowed| allowed == mode),
@@ -39,24 +39,24 @@ impl Request<'_> {
         if is_allowed { Ok(()) } else { Err(CsiError::LifecycleMode { driver: self.source.driver.clone(), mode }) }
     }
 
-    pub fn needs_attachment(&self) -> bool {
+    pub(crate) fn needs_attachment(&self) -> bool {
         !self.is_inline() && self.spec.as_ref().is_none_or(|spec| spec.attach_required != Some(false))
     }
 
-    pub fn needs_staging(&self) -> bool {
+    pub(crate) fn needs_staging(&self) -> bool {
         !self.is_inline() && self.capabilities.has(Capability::StageUnstage)
     }
 
-    pub fn needs_republishing(&self) -> bool {
+    pub(crate) fn needs_republishing(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| spec.requires_republish)
     }
 
-    pub fn can_expand(&self) -> bool {
+    pub(crate) fn can_expand(&self) -> bool {
         !self.is_inline() && self.capabilities.has(Capability::Expand)
     }
 
     /// Whether the kubelet applies `fsGroup`, as opposed to the driver or nobody.
-    pub fn needs_ownership(&self) -> bool {
+    pub(crate) fn needs_ownership(&self) -> bool {
         let is_exclusive = |mode: &String| mode.starts_with("ReadWriteOnce");
         let by_policy = match self.spec.as_ref().map(|spec| spec.fs_group_policy.as_str()) {
             Some("None") => false,
@@ -69,7 +69,7 @@ impl Request<'_> {
         by_policy && !self.wanted.is_block && !self.capabilities.has(Capability::MountGroup)
     }
 
-    pub fn capability(&self) -> VolumeCapability {
+    pub(crate) fn capability(&self) -> VolumeCapability {
         let has_writers = self.capabilities.has(Capability::SingleNodeMultiWriter);
         let mode = match self.wanted.access_modes.first().map(String::as_str) {
             Some("ReadOnlyMany") => AccessMode::MultiNodeReaderOnly,
@@ -93,7 +93,7 @@ impl Request<'_> {
     }
 
     /// The attributes and the secrets for publishing.
-    pub async fn publish_parameters(&self, ctx: &Context) -> Result<(Map, Map), Status> {
+    pub(crate) async fn publish_parameters(&self, ctx: &Context) -> Result<(Map, Map), Status> {
         let pod = self.pod;
         let mut attributes = self.source.volume_attributes.clone();
         let mut secrets = self.wanted.secret(ctx, pod, self.source.node_publish_secret_ref.as_ref()).await?;

@@ -73,7 +73,7 @@ impl Change {
         Self { kind: kind as i32, path: path.as_os_str().as_bytes().to_vec(), ..Self::default() }
     }
 
-    pub fn without_path(kind: Kind, number: u64) -> Self {
+    pub(crate) fn without_path(kind: Kind, number: u64) -> Self {
         Self { kind: kind as i32, number, ..Self::default() }
     }
 }

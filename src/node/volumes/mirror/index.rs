@@ -83,7 +83,7 @@ impl Writer {
     }
 
     /// Of the last record, in ascending order. Holes have none.
-    pub fn block(&mut self, block: Block) -> io::Result<()> {
+    pub(crate) fn block(&mut self, block: Block) -> io::Result<()> {
         self.0.write_all(&block.offset.to_le_bytes())?;
         self.0.write_all(&block.hash)
     }
@@ -102,7 +102,7 @@ impl Writer {
 
 impl Reader {
     /// Takes the next record if it is `wanted`. The rest of the blocks of the one before is skipped.
-    pub fn record_if(&mut self, wanted: impl FnOnce(&Record) -> bool) -> io::Result<Option<Record>> {
+    pub(crate) fn record_if(&mut self, wanted: impl FnOnce(&Record) -> bool) -> io::Result<Option<Record>> {
         if self.record.is_none() && !self.is_at_end {
             while self.block_before(END)?.is_some() {}
             self.read_record()?;
@@ -115,7 +115,7 @@ impl Reader {
     }
 
     /// Takes the next block of the record that was just taken, if it begins before `offset`.
-    pub fn block_before(&mut self, offset: u64) -> io::Result<Option<Block>> {
+    pub(crate) fn block_before(&mut self, offset: u64) -> io::Result<Option<Block>> {
         let block = self.block.take_if(|block| block.offset < offset);
         if block.is_some() {
             self.read_block()?;

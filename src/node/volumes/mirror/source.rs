@@ -91,7 +91,7 @@ impl Source {
         self.pass
     }
 
-    pub fn is_scanning(&self) -> bool {
+    pub(crate) fn is_scanning(&self) -> bool {
         self.running.is_some()
     }
 

@@ -76,7 +76,7 @@ impl Target {
     }
 
     /// Waits a moment for the verification that follows each pass. After an I/O error, the stream must be dropped.
-    pub fn await_verification(&mut self) -> Result<(), MirrorError> {
+    pub(crate) fn await_verification(&mut self) -> Result<(), MirrorError> {
         let Some(found) = self.verifier.result()? else { return Ok(()) };
         let Some(expected) = self.expected.take() else { return Ok(()) };
 

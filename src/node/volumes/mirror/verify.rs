@@ -124,7 +124,7 @@ impl Patch {
     }
 
     /// `None` if it has become too large.
-    pub fn with_block(mut self, offset: u64) -> Option<Self> {
+    pub(crate) fn with_block(mut self, offset: u64) -> Option<Self> {
         self.offsets.push(offset);
         (self.bytes() <= PATCHES_BYTES_MAX).then_some(self)
     }
@@ -135,7 +135,7 @@ impl Patch {
     }
 
     /// Whether the block at `offset` is as it was.
-    pub fn spares(&self, offset: u64) -> bool {
+    pub(crate) fn spares(&self, offset: u64) -> bool {
         offset + BLOCK_BYTES <= self.kept_bytes && self.offsets.binary_search(&offset).is_err()
     }
 

@@ -143,7 +143,7 @@ impl Lun {
     }
 
     /// Removes the disks, so that no cached data outlives another node's use. Idempotent.
-    pub fn remove_disks(&self) -> Result<(), RemoteError> {
+    pub(crate) fn remove_disks(&self) -> Result<(), RemoteError> {
         let disks = self.disks(Path::new(SESSIONS));
         if let Some(name) = multipath_device(&disks) {
             tools::run("multipath", &["-f".as_ref(), Path::new("/dev").join(name).as_os_str()], Some(TIMEOUT))?;
@@ -152,7 +152,7 @@ impl Lun {
     }
 
     /// Ends the target's session at `portal`, or all, and removes their records with the passwords. Idempotent.
-    pub fn log_out(&self, portal: Option<&str>) -> Result<(), ToolError> {
+    pub(crate) fn log_out(&self, portal: Option<&str>) -> Result<(), ToolError> {
         let at: Vec<&str> = portal.into_iter().flat_map(|portal| ["-p", portal]).collect();
         let run = |args: &[&str]| self.on_node(&[at.as_slice(), args].concat());
 
@@ -172,7 +172,7 @@ impl Lun {
     }
 
     /// Where the interface has a session with a target of this name, on whichever server.
-    pub fn connected_portals(&self) -> Portals {
+    pub(crate) fn connected_portals(&self) -> Portals {
         self.sessions(Path::new(SESSIONS)).iter().filter_map(|session| portal_of(session)).collect()
     }
 

@@ -39,7 +39,7 @@ impl<'a> Field<'a> {
     }
 
     /// Fails if the value has other fields than these, or is no object.
-    pub fn allow(&self, known: &[&str]) -> Read<()> {
+    pub(crate) fn allow(&self, known: &[&str]) -> Read<()> {
         let entries = self.entries()?;
         entries.iter().find(|(name, _)| !known.contains(name)).map_or(Ok(()), |(_, other)| Err(other.unsupported()))
     }
@@ -75,21 +75,21 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn required_text(&self) -> Read<&'a str> {
+    pub(crate) fn required_text(&self) -> Read<&'a str> {
         Some(self.text()?).filter(|text| !text.is_empty()).ok_or_else(|| self.invalid("given"))
     }
 
     /// The caller limits the size.
-    pub fn long_text(&self) -> &'a str {
+    pub(crate) fn long_text(&self) -> &'a str {
         self.tree.as_str().unwrap_or_default()
     }
 
-    pub fn texts(&self) -> Read<Vec<&'a str>> {
+    pub(crate) fn texts(&self) -> Read<Vec<&'a str>> {
         self.items()?.iter().map(Self::text).collect()
     }
 
     /// Takes a number for its digits, as for a port.
-    pub fn text_or_number(&self) -> Read<String> {
+    pub(crate) fn text_or_number(&self) -> Read<String> {
         self.tree.as_i64().map_or_else(|| self.text().map(str::to_owned), |number| Ok(number.to_string()))
     }
 
@@ -97,7 +97,7 @@ impl<'a> Field<'a> {
         self.flag_or(false)
     }
 
-    pub fn flag_or(&self, default: bool) -> Read<bool> {
+    pub(crate) fn flag_or(&self, default: bool) -> Read<bool> {
         if self.tree.is_null() { Ok(default) } else { self.tree.as_bool().ok_or_else(|| self.invalid("true or false")) }
     }
 
@@ -127,17 +127,17 @@ impl<'a> Field<'a> {
         self.items()?.iter().map(one).collect()
     }
 
-    pub fn header_name(&self) -> Read<Option<HeaderName>> {
+    pub(crate) fn header_name(&self) -> Read<Option<HeaderName>> {
         let text = Some(self.text()?).filter(|text| !text.is_empty());
         text.map(|text| text.parse().map_err(|_| self.invalid("the name of a header"))).transpose()
     }
 
-    pub fn header_names(&self) -> Read<Vec<HeaderName>> {
+    pub(crate) fn header_names(&self) -> Read<Vec<HeaderName>> {
         self.items()?.iter().filter_map(|item| item.header_name().transpose()).collect()
     }
 
     /// Returns `None` for an empty text. Like Go, it sends the line breaks of a YAML block as blanks.
-    pub fn header_value(&self) -> Read<Option<HeaderValue>> {
+    pub(crate) fn header_value(&self) -> Read<Option<HeaderValue>> {
         let text = Some(self.text()?.trim().replace(['\r', '\n'], " ")).filter(|text| !text.is_empty());
         text.map(|text| text.try_into().map_err(|_| self.invalid("a text without control characters"))).transpose()
     }

@@ -15,7 +15,7 @@ use futures_util::TryStreamExt;
 use ring::digest::{Context, SHA256, digest};
 use rustix::io::Errno;
 
-pub use spare::{Entrance, Spare};
+pub use spare::Entrance;
 
 use super::rest::{DATA, INDEX, KEYS, LOCKS, SNAPSHOTS, UPLOAD_BYTES_MAX};
 use super::storage::VOLUMES;

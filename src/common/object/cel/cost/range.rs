@@ -18,7 +18,7 @@ pub const fn just(value: u64) -> Range {
 }
 
 impl Range {
-    pub fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self { min: self.min.saturating_add(other.min), max: self.max.saturating_add(other.max) }
     }
 

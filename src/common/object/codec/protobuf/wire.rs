@@ -59,7 +59,7 @@ pub enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// The protobuf wire type.
-    pub fn wire_type(self) -> u8 {
+    pub(crate) fn wire_type(self) -> u8 {
         match self {
             Self::Varint(_) => 0,
             Self::Fixed64(_) => 1,

@@ -84,7 +84,7 @@ impl Set {
         }
     }
 
-    pub fn has_member(&self, element: &Element) -> bool {
+    pub(crate) fn has_member(&self, element: &Element) -> bool {
         self.place(element).is_ok_and(|at| self.0[at].is_member)
     }
 
@@ -166,7 +166,7 @@ impl Set {
     }
 
     /// Adds every declared field that has children as a member.
-    pub fn with_named_fields(&self, schema: Option<Schema<'_>>) -> Self {
+    pub(crate) fn with_named_fields(&self, schema: Option<Schema<'_>>) -> Self {
         let named = self.0.iter().map(|node| {
             let (child, is_named) = match &node.element {
                 Element::Field(name) => {
@@ -187,7 +187,7 @@ impl Set {
     }
 
     /// The first `count_max` paths as messages show them, each level's members before their children.
-    pub fn shown_paths(&self, count_max: usize) -> Vec<String> {
+    pub(crate) fn shown_paths(&self, count_max: usize) -> Vec<String> {
         let mut paths = Vec::new();
         self.show_below("", count_max, &mut paths);
         paths

@@ -65,7 +65,7 @@ impl<'t> TypeRef<'t> {
     }
 
     /// Whether `name` is a field that the schema declares.
-    pub fn declares(self, name: &str) -> bool {
+    pub(crate) fn declares(self, name: &str) -> bool {
         self.0.is_some_and(|schema| schema.field(name).is_some())
     }
 

@@ -13,17 +13,19 @@ mod types;
 mod values;
 
 pub use change::{OldItems, is_unchanged};
-pub use format::{fits as fits_format, is_supported as is_supported_format};
+pub(crate) use format::fits as fits_format;
+pub use format::is_supported as is_supported_format;
 pub use lists::check_lists;
-pub use props::{Additional, CompiledRule, Props, Rule};
-pub use settle::{Settled, prune, settle};
+pub(crate) use props::Additional;
+pub use props::{Props, Rule};
+pub use settle::{prune, settle};
 pub use types::types_of;
 pub use values::validate;
 
 use std::fmt::Write as _;
 
 /// A number as Go prints it with `%v`.
-pub fn go_number(value: f64) -> String {
+pub(crate) fn go_number(value: f64) -> String {
     let magnitude = value.abs();
     if value == 0.0 || (1e-4..1e21).contains(&magnitude) {
         return value.to_string();

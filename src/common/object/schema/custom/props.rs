@@ -135,7 +135,7 @@ impl Props {
     }
 
     /// Whether `text` matches `pattern`, if there is one.
-    pub fn matches_pattern(&self, text: &str) -> bool {
+    pub(crate) fn matches_pattern(&self, text: &str) -> bool {
         self.pattern.is_empty() || Regexp::cached(&self.pattern).is_ok_and(|pattern| pattern.is_match(text))
     }
 

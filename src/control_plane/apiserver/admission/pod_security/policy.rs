@@ -99,7 +99,7 @@ impl Policy {
     }
 
     /// The restricting modes that `labels` set, as `MODE=LEVEL:VERSION`.
-    pub fn labelled_modes(&self, labels: &StringMap) -> Vec<String> {
+    pub(crate) fn labelled_modes(&self, labels: &StringMap) -> Vec<String> {
         let is_set =
             |mode: &str| ["", "-version"].iter().any(|end| labels.contains_key(&format!("{PREFIX}{mode}{end}")));
         [("enforce", self.enforce), ("audit", self.audit), ("warn", self.warn)]

@@ -30,7 +30,7 @@ impl<'p> Subject<'p> {
     }
 
     /// Names of the containers for which `is_bad` is true.
-    pub fn bad(&self, mut is_bad: impl FnMut(&'p Tree) -> bool) -> Vec<&'p str> {
+    pub(crate) fn bad(&self, mut is_bad: impl FnMut(&'p Tree) -> bool) -> Vec<&'p str> {
         self.containers().filter(|container| is_bad(container)).map(|container| container.text("name")).collect()
     }
 
@@ -40,7 +40,7 @@ impl<'p> Subject<'p> {
     }
 
     /// The Linux-specific checks do not apply to Windows pods.
-    pub fn is_windows(&self) -> bool {
+    pub(crate) fn is_windows(&self) -> bool {
         self.pod.text("spec.os.name") == "windows"
     }
 }

@@ -15,10 +15,11 @@ use crate::admission::webhook::review;
 use skiff_object::cel::{Program, Value};
 use skiff_object::tree::{Tree, TreePath, json};
 
-pub use authorizer::RequestAuthorizer;
+pub(crate) use authorizer::RequestAuthorizer;
 
 /// Variables available to policy expressions and match conditions.
-pub const NAMES: &[&str] = &["object", "oldObject", "request", "params", "namespaceObject", "authorizer", "variables"];
+pub(crate) const NAMES: &[&str] =
+    &["object", "oldObject", "request", "params", "namespaceObject", "authorizer", "variables"];
 
 /// A cache of compiled expressions by source, because policies are read on every write.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use jsonwebtoken::Algorithm as Common;
 
-pub use super::keys::Algorithm;
+pub(crate) use super::keys::Algorithm;
 use super::mapping::{Check, Expression, Mapping, Source};
 use crate::strict::Shape::{self, Flag, Guard, List, Map, Text};
 use crate::strict::{self, Document};

@@ -66,11 +66,6 @@ impl Issuers {
         Ok(())
     }
 
-    /// Fetches the issuer's keys if the token's key ID is unknown.
-    pub async fn look_for_key_of(&self, token: &str) {
-        self.with_key_of(token).await;
-    }
-
     /// The token's issuer, after its keys were fetched if the token's key ID is unknown.
     async fn with_key_of(&self, token: &str) -> Option<&Issuer> {
         if self.issuers.is_empty() {
@@ -83,7 +78,7 @@ impl Issuers {
     }
 
     /// Fetches what [`Issuers::user`] needs for this token: an unknown key, and distributed groups.
-    pub async fn prepare_for(&self, token: &str, now_secs: i64) {
+    pub(crate) async fn prepare_for(&self, token: &str, now_secs: i64) {
         if let Some(issuer) = self.with_key_of(token).await {
             issuer.groups.resolve(&issuer.config, &issuer.provider, token, now_secs).await;
         }

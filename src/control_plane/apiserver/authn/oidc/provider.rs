@@ -85,7 +85,7 @@ impl Provider {
     }
 
     /// Fetches the keys if `id` is unknown and there was no recent fetch.
-    pub async fn look_for(&self, id: Option<&str>) {
+    pub(crate) async fn look_for(&self, id: Option<&str>) {
         let is_known = |keys: &Keys| !keys.is_empty() && keys.has(id);
         if is_known(&self.keys()) {
             return;
@@ -112,7 +112,7 @@ impl Provider {
     }
 
     /// Fetches the keys of another issuer, trusting the same authorities.
-    pub async fn keys_of_other(&self, issuer: &str) -> Result<Keys, String> {
+    pub(crate) async fn keys_of_other(&self, issuer: &str) -> Result<Keys, String> {
         self.discover(issuer, &well_known(issuer)).await
     }
 

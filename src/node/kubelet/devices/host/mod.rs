@@ -18,7 +18,7 @@ use skiff_base::service::Scope;
 use skiff_base::watch::{Watch, WatchFlags};
 
 /// Of resources that are configured without a domain.
-pub const PREFIX: &str = "devices.skiff.io/";
+pub(crate) const PREFIX: &str = "devices.skiff.io/";
 /// Drivers and udev create the nodes of a device one by one, and then set their owners.
 const SETTLE: Duration = Duration::from_secs(1);
 /// What a USB device is plugged in for. A serial adapter may also have GPIO lines, and a camera a button.
@@ -67,7 +67,7 @@ pub async fn run(ctx: &Context) {
     }
 }
 
-pub async fn refresh(configured: &[Arc<HostDevice>], inventory: &Inventory) {
+pub(crate) async fn refresh(configured: &[Arc<HostDevice>], inventory: &Inventory) {
     for host in configured {
         let moved = host.clone();
         let devices = Scope::blocking(move || moved.scan()).await;

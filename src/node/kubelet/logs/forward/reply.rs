@@ -26,7 +26,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    pub const ACCEPTED: Self = Self::Accepted { rejected: 0, message: String::new() };
+    pub(crate) const ACCEPTED: Self = Self::Accepted { rejected: 0, message: String::new() };
 }
 
 #[derive(Message)]

@@ -102,12 +102,12 @@ pub(crate) fn with_hook(name: &str, annotations: &HashMap<String, String>) -> Op
 }
 
 /// Path of a container log in the pod's log directory.
-pub fn log_path(name: &str, attempt: u32) -> String {
+pub(crate) fn log_path(name: &str, attempt: u32) -> String {
     format!("{name}/{attempt}.log")
 }
 
 /// `<pod>_<namespace>_<container>-<id>.log`, the link by which log collectors find a log. Cut to fit into a file name.
-pub fn log_link_name(pod: &NodePod, container: &str, id: &str) -> String {
+pub(crate) fn log_link_name(pod: &NodePod, container: &str, id: &str) -> String {
     const SUFFIX: &str = ".log";
     let stem = format!("{}_{}_{container}-{id}", pod.name(), pod.namespace());
     stem.chars().take(FILE_NAME_BYTES_MAX - SUFFIX.len()).collect::<String>() + SUFFIX

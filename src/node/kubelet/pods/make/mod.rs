@@ -1,11 +1,11 @@
 //! Converts pod specifications to CRI configurations.
 
 pub mod container;
-pub mod hosts;
+pub(crate) mod hosts;
 pub mod mounts;
-pub mod resolv;
+pub(crate) mod resolv;
 pub mod sandbox;
-pub mod security;
+pub(crate) mod security;
 
 /// Upstream's labels and annotations of sandboxes and containers.
 pub mod names {

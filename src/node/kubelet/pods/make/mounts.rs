@@ -16,7 +16,7 @@ use skiff_volumes::mounts::{share, supports_labels};
 use skiff_volumes::{Mounted, subpath};
 
 /// Maximum length of termination messages. Of longer files, the end is used.
-pub const MESSAGE_BYTES_MAX: usize = 4096;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
@@ -40,7 +40,7 @@ pub enum MountError {
 }
 
 /// Inputs of a container's mounts besides its specification.
-pub struct MountInputs<'a> {
+pub(crate) struct MountInputs<'a> {
     pub attempt: u32,
     pub volumes: &'a Mounted,
     pub env: &'a BTreeMap<String, String>,
@@ -52,7 +52,11 @@ pub struct MountInputs<'a> {
 }
 
 /// Prepares all mounts of a container. Blocks on file I/O.
-pub fn of_container(pod: &NodePod, container: &Container, around: &MountInputs) -> Result<Vec<Mount>, MountError> {
+pub(crate) fn of_container(
+    pod: &NodePod,
+    container: &Container,
+    around: &MountInputs,
+) -> Result<Vec<Mount>, MountError> {
     let mut mounts = prepare(pod, container, around)?;
     for mount in mounts.iter_mut().filter(|mount| mount.selinux_relabel) {
         mount.selinux_relabel = supports_labels(mount.host_path.as_ref());
@@ -137,7 +141,7 @@ fn is_recursive(mount: &VolumeMount, is_supported: bool) -> Result<bool, MountEr
 }
 
 /// Empty if the container has no termination message. A relative path begins at the root, as that of a volume does.
-pub fn message_path(container: &Container) -> String {
+pub(crate) fn message_path(container: &Container) -> String {
     match container.termination_message_path.as_str() {
         "" => String::new(),
         path => absolute(path),

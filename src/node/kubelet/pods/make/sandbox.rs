@@ -135,7 +135,7 @@ impl Hostname {
     }
 
     /// The host name in the pod's UTS namespace.
-    pub fn kernel_name(&self) -> String {
+    pub(crate) fn kernel_name(&self) -> String {
         if self.as_fqdn && !self.domain.is_empty() {
             format!("{}.{}", self.name, self.domain)
         } else {

@@ -134,7 +134,7 @@ impl Pods {
     }
 
     /// Pods that can be evicted.
-    pub fn evictable(&self) -> Vec<Arc<NodePod>> {
+    pub(crate) fn evictable(&self) -> Vec<Arc<NodePod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         let stays = |update: &PodUpdate| update.takes_room() && update.evicted.is_none();
@@ -195,7 +195,7 @@ impl Pods {
     }
 
     /// Has the containers of ended pods removed. Returns whether there are any.
-    pub fn reclaim_ended(&self) -> bool {
+    pub(crate) fn reclaim_ended(&self) -> bool {
         let mut is_any = false;
         for Handle { updates, signals } in self.lock().values().map(|worker| &worker.handle) {
             let has_containers = !signals.seen().instances.is_empty();
@@ -284,7 +284,7 @@ impl Pods {
     }
 
     /// The pods whose requests count.
-    pub fn active(&self) -> Vec<Arc<NodePod>> {
+    pub(crate) fn active(&self) -> Vec<Arc<NodePod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect()

@@ -37,7 +37,7 @@ impl Pods {
         paused
     }
 
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         let workers = self.lock();
         self.pauses_new.store(false, Relaxed);
         workers.values().for_each(|worker| worker.handle.updates.send_modify(|update| update.is_paused = false));
@@ -46,14 +46,14 @@ impl Pods {
 
 impl Paused {
     /// Waits for a call of the runtime that is creating a sandbox or a container.
-    pub async fn until_idle(&self) {
+    pub(crate) async fn until_idle(&self) {
         if let Some(signals) = &self.worker {
             drop(signals.calls.lock().await);
         }
     }
 
     /// The worker has to set the volumes up again if the pod is resumed.
-    pub fn forget_volumes(&self) {
+    pub(crate) fn forget_volumes(&self) {
         if let Some(signals) = &self.worker {
             signals.volumes_released.store(true, Relaxed);
         }
@@ -132,7 +132,8 @@ mod tests {
         let pods = paused(&node).await;
 
         let has_disk_usage = async |disks: bool| loop {
-            if let Some(pod) = stats::take(&node.ctx, &pods, disks).await.unwrap().pods.pop() {
+            let storage = if disks { stats::Storage::All } else { stats::Storage::WritableLayers };
+            if let Some(pod) = stats::take(&node.ctx, &pods, storage).await.unwrap().pods.pop() {
                 break pod.local.is_some();
             }
         };

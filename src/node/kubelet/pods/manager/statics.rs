@@ -11,7 +11,11 @@ use skiff_pod::sources::Wanted;
 impl Pods {
     /// Starts the `wanted` pods and ends all other static ones, among them those that were `recorded` before this process
     /// started. Returns the manifests that have to be recorded.
-    pub async fn set_static(self: &Arc<Self>, wanted: &[Manifest], recorded: Vec<Manifest>) -> Vec<Arc<Manifest>> {
+    pub(crate) async fn set_static(
+        self: &Arc<Self>,
+        wanted: &[Manifest],
+        recorded: Vec<Manifest>,
+    ) -> Vec<Arc<Manifest>> {
         let is_wanted = |uid: &str| wanted.iter().any(|manifest| manifest.uid() == uid);
         for manifest in recorded.iter().filter(|manifest| !is_wanted(manifest.uid())) {
             // After a panic, the records are read again.
@@ -46,7 +50,7 @@ impl Pods {
     }
 
     /// Until then, their containers would look orphaned.
-    pub async fn static_pods_known(&self) {
+    pub(crate) async fn static_pods_known(&self) {
         self.knows_static_pods.cancelled().await;
     }
 

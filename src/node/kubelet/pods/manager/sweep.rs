@@ -82,7 +82,7 @@ impl Pods {
     }
 
     /// UIDs of the pods that the API has on this node.
-    pub fn live_uids(&self) -> HashSet<String> {
+    pub(crate) fn live_uids(&self) -> HashSet<String> {
         let snap = self.ctx.cache.snapshot();
         snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
     }

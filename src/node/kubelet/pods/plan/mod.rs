@@ -12,10 +12,10 @@ use super::backoff::BackOff;
 use super::seen::{Exit, Instance, Sandbox, Seen, State};
 use skiff_object::{Timestamp, Tree, TreePath};
 use skiff_pod::spec::{Container, NodePod, RestartPolicy, Role};
-pub use waiting::{Failure, Waiting};
+pub(crate) use waiting::{Failure, Waiting};
 
 /// The reason in the status of a pod that had to go for lack of a resource.
-pub const EVICTED: &str = "Evicted";
+pub(crate) const EVICTED: &str = "Evicted";
 
 /// An action of the pod worker.
 #[derive(Clone, Debug, PartialEq)]
@@ -76,7 +76,7 @@ pub enum Ending {
 
 impl Ending {
     /// At least a second, so that preStop hooks begin.
-    pub fn grace_seconds(&self, pod: &NodePod) -> i64 {
+    pub(crate) fn grace_seconds(&self, pod: &NodePod) -> i64 {
         let seconds = match self {
             Self::Deleted | Self::DeadlineExceeded | Self::Terminal => pod.grace_seconds(),
             Self::Evicted(eviction) => eviction.grace_seconds.min(pod.grace_seconds()),
@@ -98,7 +98,7 @@ pub struct Eviction {
 
 impl Eviction {
     /// For a hard threshold or a limit.
-    pub fn at_once(message: String, is_disruption: bool) -> Self {
+    pub(crate) fn at_once(message: String, is_disruption: bool) -> Self {
         Self { reason: EVICTED, message, is_disruption, grace_seconds: 1 }
     }
 }
@@ -154,7 +154,7 @@ impl Failure {
     }
 
     /// Whether the start waits for a device or for memory, and has not been tried.
-    pub fn is_for_want_of_resources(&self) -> bool {
+    pub(crate) fn is_for_want_of_resources(&self) -> bool {
         [crate::devices::assign::REASON, super::pace::REASON].contains(&self.waiting.reason.as_str())
     }
 }
@@ -169,7 +169,7 @@ pub struct Health {
 
 impl Memory {
     /// A new image or size may be the remedy, so it is tried at once.
-    pub fn forget_failures_of_changed(&mut self, before: &NodePod, now: &NodePod) {
+    pub(crate) fn forget_failures_of_changed(&mut self, before: &NodePod, now: &NodePod) {
         let is_resized = before.spec.resources != now.spec.resources;
         for ((_, old), (_, new)) in before.all_containers().zip(now.all_containers()) {
             if is_resized || old.image != new.image || old.resources != new.resources {
@@ -180,7 +180,7 @@ impl Memory {
     }
 
     /// Remembers which containers `steps` stop in order to replace them.
-    pub fn note_replaced(&mut self, steps: &Steps, seen: &Seen) {
+    pub(crate) fn note_replaced(&mut self, steps: &Steps, seen: &Seen) {
         self.replaced.retain(|id| seen.instance(id).is_some());
         for step in &steps.steps {
             if let Step::Kill { id, why: KillReason::SpecChanged | KillReason::Resized, .. } = step {
@@ -191,7 +191,7 @@ impl Memory {
 
     /// Remembers the containers that run on in a sandbox that has died. They are stopped before their work is done, so an
     /// exit with 0 is no success.
-    pub fn note_interrupted(&mut self, pod: &NodePod, seen: &Seen) {
+    pub(crate) fn note_interrupted(&mut self, pod: &NodePod, seen: &Seen) {
         for container in &pod.spec.containers {
             let Some(instance) = seen.newest(&container.name).filter(|one| one.is_running()) else { continue };
             let has_lost_sandbox = seen.sandboxes.iter().any(|one| one.id == instance.sandbox_id && !one.is_ready);
@@ -212,7 +212,7 @@ impl Memory {
     }
 
     /// Whether the container is running and its startup probe has succeeded.
-    pub fn is_started(&self, container: &Container, instance: &Instance) -> bool {
+    pub(crate) fn is_started(&self, container: &Container, instance: &Instance) -> bool {
         instance.is_running()
             && self.health.get(&instance.id).map_or(container.startup_probe.is_none(), |health| health.is_started)
     }
@@ -235,7 +235,7 @@ pub fn next_steps(pod: &NodePod, ending: Option<&Ending>, seen: &Seen, memory: &
 }
 
 /// Why the pod fails, if it must not run twice and a new sandbox would repeat its init containers.
-pub fn cannot_resume(pod: &NodePod, seen: &Seen, memory: &Memory, now: Timestamp) -> Option<Eviction> {
+pub(crate) fn cannot_resume(pod: &NodePod, seen: &Seen, memory: &Memory, now: Timestamp) -> Option<Eviction> {
     if pod.restart_policy() != RestartPolicy::Never || !seen.is_quiet() || restart::is_due(pod, seen) {
         return None;
     }

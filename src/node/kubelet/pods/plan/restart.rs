@@ -10,29 +10,29 @@ use skiff_pod::spec::{Container, NodePod, Role};
 /// Condition of the pod while its containers are killed and removed.
 pub const CONDITION: &str = "AllContainersRestarting";
 /// Reason in the status of removed containers.
-pub const REASON: &str = "RestartingAllContainers";
+pub(crate) const REASON: &str = "RestartingAllContainers";
 
 /// Whether a container of the pod has such a rule.
-pub fn is_possible(pod: &NodePod) -> bool {
+pub(crate) fn is_possible(pod: &NodePod) -> bool {
     pod.all_containers()
         .any(|(_, container)| container.restart_policy_rules.iter().any(|rule| rule.action == "RestartAllContainers"))
 }
 
 /// Whether to restart all containers now. A completed pod is not restarted by its sidecars, unless the restart has
 /// already begun.
-pub fn is_due(pod: &NodePod, seen: &Seen) -> bool {
+pub(crate) fn is_due(pod: &NodePod, seen: &Seen) -> bool {
     let newest = |(_, container): (Role, &Container)| seen.newest(&container.name);
     pod.all_containers().filter_map(newest).any(|one| is_source(pod, one)) && (!is_done(pod, seen) || has_begun(pod))
 }
 
 /// Whether the condition in the pod's status is True.
-pub fn has_begun(pod: &NodePod) -> bool {
+pub(crate) fn has_begun(pod: &NodePod) -> bool {
     let is_it = |one: &Tree| one.text("type") == CONDITION && one.text("status") == "True";
     pod.status.items("conditions").iter().any(is_it)
 }
 
 /// The containers to remove, in order.
-pub fn ids(pod: &NodePod, seen: &Seen) -> Vec<String> {
+pub(crate) fn ids(pod: &NodePod, seen: &Seen) -> Vec<String> {
     let rank = |one: &Instance| match pod.container(&one.name)?.0 {
         Role::Ephemeral => None,
         role => Some((is_source(pod, one), role == Role::Init)),

@@ -57,7 +57,7 @@ impl ReportedContainer {
     }
 
     /// The exit of a container that is not running.
-    pub fn last_exit(&self) -> Option<&Exit> {
+    pub(crate) fn last_exit(&self) -> Option<&Exit> {
         match &self.now {
             Shown::Ended(ended) => Some(&ended.exit),
             Shown::Waiting(_) => self.before.as_ref().map(|ended| &ended.exit),

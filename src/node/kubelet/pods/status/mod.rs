@@ -6,10 +6,10 @@ mod phase;
 
 use std::net::IpAddr;
 
-pub use conditions::{BY_KUBELET, OWNED};
+pub(crate) use conditions::{BY_KUBELET, OWNED};
 pub(super) use containers::reported_exit;
-pub use containers::{ReportedContainer, Shown, resources as resources_to_tree};
-pub use phase::Phase;
+pub(crate) use containers::{ReportedContainer, resources as resources_to_tree};
+pub(crate) use phase::Phase;
 
 use super::allocate::Pending;
 use super::plan::{Ending, Memory, Steps, Waiting, restart};
@@ -21,8 +21,8 @@ use skiff_pod::qos::QosClass;
 use skiff_pod::spec::{NodePod, Role};
 use skiff_pod::totals;
 
-pub const DEADLINE_REASON: &str = "DeadlineExceeded";
-pub const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
+pub(crate) const DEADLINE_REASON: &str = "DeadlineExceeded";
+pub(crate) const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
 const REJECTED: &str = "Pod was rejected: ";
 
 /// Inputs of a pod's status.
@@ -196,14 +196,14 @@ pub fn rejected(pod: &NodePod, why: &Waiting, start_time: Timestamp) -> Tree {
 }
 
 /// Whether the kubelet has reported that the pod has ended and its sandbox has stopped.
-pub fn is_concluded(pod: &NodePod) -> bool {
+pub(crate) fn is_concluded(pod: &NodePod) -> bool {
     let conditions = || pod.status["conditions"].as_array().into_iter().flatten();
     let has_stopped = conditions().any(|one| one["type"] == "PodReadyToStartContainers" && one["status"] == "False");
     has_stopped && conditions().any(|one| one["reason"] == "PodFailed" || one["reason"] == "PodCompleted")
 }
 
 /// Whether the pod's status is from [`rejected`].
-pub fn is_rejection(pod: &NodePod) -> bool {
+pub(crate) fn is_rejection(pod: &NodePod) -> bool {
     pod.status.get("message").and_then(Tree::as_str).is_some_and(|message| message.starts_with(REJECTED))
 }
 

@@ -111,7 +111,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    pub fn container_ended(&self, id: &str) {
+    pub(crate) fn container_ended(&self, id: &str) {
         self.ended.lock().insert(id.to_owned());
         self.wake.notify_one();
     }
@@ -121,7 +121,7 @@ impl Signals {
         self.wake.notify_one();
     }
 
-    pub fn knows(&self, id: &str) -> bool {
+    pub(crate) fn knows(&self, id: &str) -> bool {
         let seen = self.seen();
         seen.instance(id).is_some() || seen.sandboxes.iter().any(|sandbox| sandbox.id == id)
     }
@@ -133,7 +133,7 @@ impl Signals {
     }
 
     /// A referenced ConfigMap or Secret has changed.
-    pub fn source_changed(&self) {
+    pub(crate) fn source_changed(&self) {
         self.sources_version.fetch_add(1, Ordering::Relaxed);
         self.wake.notify_one();
     }

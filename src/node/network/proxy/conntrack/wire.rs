@@ -57,7 +57,7 @@ impl Table {
         Ok(Self { socket, sequence: 0, family })
     }
 
-    pub fn udp_flows(&mut self) -> io::Result<Vec<Flow>> {
+    pub(crate) fn udp_flows(&mut self) -> io::Result<Vec<Flow>> {
         self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
         let mut flows = Vec::new();
         self.receive(|body| flows.extend(flow_of(UDP, body)))?;
@@ -65,7 +65,7 @@ impl Table {
     }
 
     /// The connections whose destination was translated, and that have had no answer.
-    pub fn unanswered_tcp_flows(&mut self) -> io::Result<Vec<Flow>> {
+    pub(crate) fn unanswered_tcp_flows(&mut self) -> io::Result<Vec<Flow>> {
         let mask = STATUS_DNAT | STATUS_ANSWERED;
         let filter = [attribute(STATUS, &STATUS_DNAT.to_be_bytes()), attribute(STATUS_MASK, &mask.to_be_bytes())];
         self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &filter.concat())?;
@@ -84,7 +84,7 @@ impl Table {
         self.delete(&flow.tuple)
     }
 
-    pub fn forget_all_of(&mut self, networks: &[IpNet]) -> io::Result<()> {
+    pub(crate) fn forget_all_of(&mut self, networks: &[IpNet]) -> io::Result<()> {
         self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
         let mut tuples = Vec::new();
         self.receive(|body| tuples.extend(tuple_involving(body, networks).map(<[u8]>::to_vec)))?;

@@ -87,7 +87,7 @@ struct Port {
 
 /// Maps from ports to chains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PortMap {
+pub(crate) enum PortMap {
     ServiceIps,
     NodePorts,
     HostPorts,

@@ -97,7 +97,7 @@ struct Entry<'a> {
 }
 
 impl Tree {
-    pub fn for_each_shared(&self, path: &Path, visit: &mut dyn FnMut(PathBuf, Fingerprint)) {
+    pub(crate) fn for_each_shared(&self, path: &Path, visit: &mut dyn FnMut(PathBuf, Fingerprint)) {
         for (name, node) in &self.nodes {
             match node {
                 Node::Copied(_) => (),

@@ -25,7 +25,7 @@ impl Fixture {
         let path = volume.to_str().unwrap();
 
         let draft = Draft::for_backup(path, base.path(), &Arc::default()).unwrap();
-        let staging = Staging::new(&draft, Room::of(draft.dir()).unwrap(), extent).unwrap();
+        let staging = Staging::new(&draft, Room::of(draft.dir(), base.path()).unwrap(), extent).unwrap();
         Self { source: Source::open(path, &Arc::default()).unwrap(), staging, base }
     }
 

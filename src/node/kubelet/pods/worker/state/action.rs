@@ -62,7 +62,7 @@ pub struct Begun {
 
 impl Action {
     /// A container does not count before its start is complete, which includes its postStart hook.
-    pub fn hide_unfinished(&self, seen: &mut Arc<Seen>) {
+    pub(crate) fn hide_unfinished(&self, seen: &mut Arc<Seen>) {
         if let Self::Step(Step::Start { name, attempt, .. }) = self {
             Arc::make_mut(seen).instances.retain(|one| one.name != *name || one.attempt != *attempt);
         }

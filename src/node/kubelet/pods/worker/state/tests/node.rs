@@ -81,7 +81,7 @@ impl Node {
         self.runtime.instances.clone().iter().for_each(|one| self.exit(&one.id, 137, now));
     }
 
-    pub fn lose_sandboxes(&mut self) {
+    pub(crate) fn lose_sandboxes(&mut self) {
         self.runtime.sandboxes.iter_mut().for_each(|sandbox| sandbox.is_ready = false);
     }
 
