@@ -627,9 +627,8 @@ pub struct NodeFlags {
           value_parser = clap::value_parser!(u16).range(1..))]
     pub kubelet_port: u16,
     /// Maximum number of pods on the node [default: 110, or fewer on a small machine]
-    #[arg(long, value_name = "COUNT", env = "SKIFF_MAX_PODS", value_parser = clap::value_parser!(u32).range(1..),
-          default_value_t = skiff_kubelet::node::sizing::PODS_MAX, hide_default_value = true)]
-    pub max_pods: u32,
+    #[arg(long, value_name = "COUNT", env = "SKIFF_MAX_PODS", value_parser = clap::value_parser!(u32).range(1..))]
+    pub max_pods: Option<u32>,
     /// Resolver configuration that pods inherit [default: that of the machine]
     #[arg(long, value_name = "FILE", env = "SKIFF_RESOLV_CONF")]
     pub resolv_conf: Option<PathBuf>,
@@ -647,14 +646,8 @@ pub struct NodeFlags {
     pub runtime_source: Option<RuntimeSource>,
     /// Runtime of pods without a RuntimeClass, such as runc or nvidia. Ignored with --container-runtime-endpoint
     /// [default: crun on a new node where it works, else runc]
-    #[arg(
-        long,
-        value_name = "HANDLER",
-        env = "SKIFF_DEFAULT_RUNTIME",
-        default_value = "runc",
-        hide_default_value = true
-    )]
-    pub default_runtime: RuntimeHandler,
+    #[arg(long, value_name = "HANDLER", env = "SKIFF_DEFAULT_RUNTIME")]
+    pub default_runtime: Option<RuntimeHandler>,
     /// Directory for the volumes of pods. That of a previous kubelet keeps them for its containers
     /// [default: agent/kubelet in the data directory]
     #[arg(long, value_name = "DIR", env = "SKIFF_KUBELET_ROOT_DIR")]

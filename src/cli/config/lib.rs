@@ -202,8 +202,8 @@ pub struct NodeConfig {
     pub runtime_endpoint: Option<String>,
     /// `None` keeps the runtime that the data directory has used.
     pub runtime_source: Option<skiff_runtime::embedded::Source>,
-    /// A runc that was not given may give way to crun.
-    pub default_runtime: &'static str,
+    /// `None` is crun or runc.
+    pub default_runtime: Option<&'static str>,
     pub pause_image: Option<String>,
     pub images: skiff_runtime::images::context::ImageSources,
     pub logging: skiff_kubelet::logs::history::Config,
@@ -476,7 +476,7 @@ fn node(
     warnings: &mut Vec<String>,
 ) -> Result<NodeConfig> {
     let address_hints = addresses::Hints::new(own_dir, server);
-    let mut resources = resources::read(&flags.resources, given, warnings);
+    let mut resources = resources::read(&flags.resources, flags.max_pods, warnings);
     let mut kubelet =
         flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
     kubelet.heartbeat_interval = flags.failures.heartbeat_interval(kubelet.heartbeat_interval, given)?;
@@ -500,7 +500,7 @@ fn node(
         kubelet,
         kubelet_port: flags.kubelet_port,
         kubelet_root_dir: flags.kubelet_root_dir.as_deref().map(absolute).transpose()?,
-        pods_max: flags.max_pods,
+        pods_max: flags.max_pods.unwrap_or(skiff_kubelet::node::sizing::PODS_MAX),
         resolv_conf: flags.resolv_conf.as_deref().map(absolute).transpose()?,
         ready_file: flags.ready_file,
         upgrade_command: skiff_upgrade::UpgradeCommand(flags.upgrade_command),
@@ -511,7 +511,7 @@ fn node(
         images: flags.images.read(flags.container_runtime_endpoint.is_none(), warnings)?,
         runtime_endpoint: flags.container_runtime_endpoint,
         runtime_source: flags.runtime_source.map(|source| source.0),
-        default_runtime: flags.default_runtime.0,
+        default_runtime: flags.default_runtime.map(|handler| handler.0),
         pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),
     })
 }

@@ -71,7 +71,7 @@ pub fn never_met(flag: &str, thresholds: &[Threshold]) -> Vec<String> {
     zero.map(|threshold| format!("{flag}: {}<0 is never met; 0% turns it off", threshold.signal.name)).collect()
 }
 
-pub fn read(flags: &ResourceFlags, settings: &[String], warnings: &mut Vec<String>) -> ResourceConfig {
+pub fn read(flags: &ResourceFlags, pods_max: Option<u32>, warnings: &mut Vec<String>) -> ResourceConfig {
     warnings.extend(never_met("--eviction-hard", &flags.eviction_hard));
     let list = |all: &[Reservation]| all.iter().map(|one| (one.name.as_str(), one.quantity.as_str())).collect();
     let reserved = Reserved {
@@ -84,11 +84,7 @@ pub fn read(flags: &ResourceFlags, settings: &[String], warnings: &mut Vec<Strin
         },
         code_bytes: 0,
     };
-    let given = Given {
-        eviction_hard: !flags.eviction_hard.is_empty(),
-        pods_max: crate::given::has(settings, "max-pods"),
-        default_runtime: crate::given::has(settings, "default-runtime"),
-    };
+    let given = Given { eviction_hard: !flags.eviction_hard.is_empty(), pods_max: pods_max.is_some() };
     ResourceConfig { reserved, given, cgroup_driver: flags.cgroup_driver }
 }
 
@@ -108,10 +104,7 @@ mod tests {
 
     #[test]
     fn the_node_chooses_its_runtime_unless_one_is_given() {
-        let configured = |args: &str| {
-            let node = server_of(args).unwrap().node;
-            node.resources.given.runtime(node.default_runtime)
-        };
+        let configured = |args: &str| server_of(args).unwrap().node.default_runtime;
         assert_eq!(configured("--max-pods 7"), None);
         assert_eq!(configured("--default-runtime runc"), Some("runc"));
         assert_eq!(configured("--default-runtime crun"), Some("crun"));

@@ -32,9 +32,6 @@ pub struct TokenKey {
     next: RwLock<Option<VerifyingKey>>,
 }
 
-// Releases promise this. No panic can leave `next` half written.
-impl std::panic::RefUnwindSafe for TokenKey {}
-
 struct VerifyingKey {
     id: String,
     algorithm: Algorithm,

@@ -32,9 +32,8 @@ pub struct Config {
     pub cluster_domain: String,
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<PathBuf>,
-    /// Runtime handler of pods without a RuntimeClass, in a containerd that skiff starts.
-    /// A runc that is not [`Self::given`] may give way to crun.
-    pub default_runtime: &'static str,
+    /// Runtime handler of pods without a RuntimeClass, in a containerd that skiff starts. `None` is crun or runc.
+    pub default_runtime: Option<&'static str>,
     /// Overrides the built-in pause image.
     pub pause_image: Option<String>,
     pub images: ImageSources,
@@ -123,7 +122,7 @@ impl From<&Config> for skiff_runtime::containerd::Config {
             paths: config.paths(),
             registries: config.images.registries.clone(),
             cgroup_driver: config.cgroup_driver,
-            default_runtime: config.given.runtime(config.default_runtime),
+            default_runtime: config.default_runtime,
             pause_image: config.pause_image.clone(),
             options: config.settings.containerd.clone(),
             problems: config.problems.clone(),

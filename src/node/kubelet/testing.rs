@@ -195,7 +195,7 @@ fn config_in(dir: &Path) -> Config {
         cluster_dns: Vec::new(),
         cluster_domain: "cluster.local".into(),
         runtime_endpoint: Some(dir.join(server::SOCKET)),
-        default_runtime: "runc",
+        default_runtime: None,
         pause_image: None,
         images: ImageSources { registries: Default::default(), default_registry: None, has_peers: false },
         logging: None,

@@ -65,7 +65,7 @@ pub fn embedded_runtime(request: &Request, usage: Usage) -> Finding {
 }
 
 pub fn default_runtime(data_dir: &Path, config: &NodeConfig, usage: Usage) -> Option<Finding> {
-    let configured = config.resources.given.runtime(config.default_runtime);
+    let configured = config.default_runtime;
     // The embedded crun and runc are not on the search path, and may not be unpacked yet.
     if usage == Usage::All && matches!(configured, None | Some(CRUN | RUNC)) {
         return None;

@@ -168,7 +168,6 @@ pub struct PatchStrategy {
 /// Value limits as OpenAPI v3 has them; all in the units of the JSON Schema specification.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Limits {
-    pub enums: Vec<Tree>,
     pub format: Option<Box<str>>,
     pub pattern: Option<Box<str>>,
     pub minimum: Option<f64>,

@@ -9,7 +9,6 @@ use super::facts::meminfo;
 use super::reserved::Reserved;
 use crate::config::Config;
 use crate::evict::signals::{MEMORY, ThresholdValue};
-use skiff_runtime::containerd::runtimes::RUNC;
 use skiff_runtime::defaults::Defaults;
 
 /// Upstream's default.
@@ -43,14 +42,6 @@ const ALLOCATABLE_MIB_MIN: u64 = 16;
 pub struct Given {
     pub eviction_hard: bool,
     pub pods_max: bool,
-    pub default_runtime: bool,
-}
-
-impl Given {
-    /// `handler`, unless it is only the flag's default and the node is free to choose.
-    pub fn runtime(self, handler: &'static str) -> Option<&'static str> {
-        (self.default_runtime || handler != RUNC).then_some(handler)
-    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -32,7 +32,7 @@ pub(super) fn may_refuse(ctx: &Context, pod: &NodePod, container: &Container) ->
 
 /// Refuses a container whose mount options its runtime would drop. `handler` is empty for the default runtime.
 pub(super) async fn check(ctx: &Context, pod: &NodePod, container: &Container, handler: &str) -> Result<(), CrunError> {
-    let is_crun = match (handler, ctx.config.given.runtime(ctx.config.default_runtime)) {
+    let is_crun = match (handler, ctx.config.default_runtime) {
         ("", Some(configured)) => configured == CRUN,
         // With containerd's shim, the node chooses crun only for lack of runc.
         ("", None) => runtimes::require(RUNC).is_err(),

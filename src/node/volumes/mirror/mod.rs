@@ -39,9 +39,6 @@ pub struct Mirrors {
     targets: Streams<Target>,
 }
 
-// Releases promise this. The lock in a chore guards only a process ID, which no panic can leave half written.
-impl std::panic::UnwindSafe for Mirrors {}
-
 /// What a request needs from its node.
 pub struct Node {
     /// The kubelet's directory.
