@@ -146,14 +146,6 @@ impl ImagePolicy {
     }
 }
 
-/// The verdict of a caller that cannot ask the webhook.
-pub fn refuse_unreviewed(on: &Attributes<'_>, pod: &Tree) -> Result<(), Status> {
-    match spec_of_review(on, pod) {
-        Some(_) => Err(on.forbidden(pod, format!("{NAME} reviews only requests to the API server"))),
-        None => Ok(()),
-    }
-}
-
 fn is_allowed(verdict: &Tree) -> bool {
     verdict.flag("allowed") == Some(true)
 }

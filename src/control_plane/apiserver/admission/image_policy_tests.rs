@@ -4,11 +4,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use super::*;
-use crate::admission::{Config, Operation};
+use crate::admission::Config;
 use crate::loopback::{Loopback, serve};
-use crate::pipeline::resolved_request::ResolvedRequest;
 use crate::tests::{World, world_admitting};
-use skiff_object::{Body, Call, Options, Target, User, Verb};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -81,33 +79,6 @@ async fn the_image_policy_decides_on_new_pods_and_is_remembered() {
     guarded.world.clock.advance(Duration::from_secs(50));
     assert_eq!(guarded.create("c", "good").await.0, 201);
     assert_eq!(guarded.reviews(), 3);
-}
-
-#[tokio::test]
-async fn admission_alone_refuses_what_the_webhook_has_not_reviewed() {
-    let guarded = Guarded::start(true).await;
-    let (_, pod) = guarded.create("a", "good").await;
-    let api = &guarded.world.api;
-
-    let target =
-        Target { version: "v1".into(), resource: "pods".into(), namespace: "default".into(), ..Target::default() };
-    let call = Call {
-        user: User::named("alice", &[]),
-        verb: Verb::Create,
-        target,
-        options: Options::default(),
-        body: Body::None,
-        user_agent: "test".into(),
-    };
-    let resolved = ResolvedRequest::find(&api.registry, call).unwrap();
-    let state = api.state();
-    let validate = |operation, old| {
-        api.admission.validate(&Attributes::of(api, &resolved, &state, operation, old), Some(&pod), &mut Vec::new())
-    };
-
-    assert!(validate(Operation::Create, None).unwrap_err().message.contains(NAME));
-    // It keeps its images, and so needs no review.
-    assert!(validate(Operation::Update, Some(&pod)).is_ok());
 }
 
 #[tokio::test]

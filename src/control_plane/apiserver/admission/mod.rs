@@ -210,26 +210,8 @@ impl Admission {
         self.step(Step::Admit, on.operation, is_asked, |plugin| plugin.admit(on, object, warnings))
     }
 
-    /// Runs the validating plugins. This cannot wait for a webhook, so it refuses a pod that the image policy has to review.
-    pub fn validate(
-        &self,
-        on: &Attributes<'_>,
-        object: Option<&Tree>,
-        warnings: &mut Vec<String>,
-    ) -> Result<(), Status> {
-        self.validate_before_review(on, object, warnings)?;
-        match object {
-            Some(pod) if self.image_policy.is_some() => image_policy::refuse_unreviewed(on, pod),
-            _ => Ok(()),
-        }
-    }
-
-    fn validate_before_review(
-        &self,
-        on: &Attributes<'_>,
-        object: Option<&Tree>,
-        warnings: &mut Vec<String>,
-    ) -> Result<(), Status> {
+    /// Runs the validating plugins, except the image policy, which has to wait for its webhook.
+    fn validate(&self, on: &Attributes<'_>, object: Option<&Tree>, warnings: &mut Vec<String>) -> Result<(), Status> {
         let is_asked = |row: &PluginEntry| row.validates.is(on);
         self.step(Step::Validate, on.operation, is_asked, |plugin| plugin.validate(on, object, warnings))
     }

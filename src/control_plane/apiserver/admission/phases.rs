@@ -49,7 +49,7 @@ impl Api {
         object: Option<&Tree>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        self.admission.validate_before_review(on, object, warnings)?;
+        self.admission.validate(on, object, warnings)?;
         if let (Some(policy), Some(object)) = (&self.admission.image_policy, object) {
             // Boxed, so that the future of every write does not grow by a call that few clusters make.
             Box::pin(policy.validate(on, object, &self.scope)).await?;
