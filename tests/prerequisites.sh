@@ -133,14 +133,15 @@ install_from_conda() {
 previous_release=5276e678
 refused_release=fe143239
 
+has_commit() { git -c safe.directory="$PWD" cat-file -e "$1^{commit}" 2>/dev/null; }
+
 # build_release COMMIT PROFILE VARIABLE: builds that commit's binary, unless it exists, and prints its path. PROFILE is debug or release.
 build_release() (
   build_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
   binary=$build_dir/$1/$2/skiff
   [ ! -x "$binary" ] || { echo "$binary"; exit; }
 
-  git=(git -c safe.directory="$PWD")
-  "${git[@]}" cat-file -e "$1^{commit}" 2>/dev/null || {
+  has_commit "$1" || {
     echo "this checkout lacks the commit $1 of an earlier release. In a shallow clone, run 'git fetch --unshallow'." \
       "Without the history, name the binary of that release in $3." >&2
     exit 1
@@ -150,7 +151,7 @@ build_release() (
   # Outside of the repository, whose workspace and Cargo settings would apply to it.
   sources=$(mktemp -d) || exit
   trap 'rm -rf "$sources"' EXIT
-  "${git[@]}" archive "$1" | tar -x -C "$sources" && cd "$sources" || exit
+  git -c safe.directory="$PWD" archive "$1" | tar -x -C "$sources" && cd "$sources" || exit
 
   # `cargo binary` resolves the features as the tests do, and so reuses their compiled dependencies.
   arguments=(binary)

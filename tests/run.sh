@@ -173,6 +173,11 @@ chosen_checks() {
 
   must install_packages "${acme_packages[@]}" chromium
   must install_current_kubectl
+  if [ -z "${SKIFF_OLD_BINARY:-}" ] && ! has_commit $previous_release; then
+    stage "chosen checks" count_checks run_checks "${of_one_version[@]}"
+    skip "the upgrade from the previous release needs the commit $previous_release: run 'git fetch --unshallow'"
+    return
+  fi
   stage "chosen checks, beside the build of the previous release" count_checks beside_the_old_build run_checks "${of_one_version[@]}"
   must build_old_release debug
   stage "chosen checks with the previous release" count_checks run_checks "${of_two_versions[@]}"
