@@ -12,7 +12,7 @@ use skiff_base::clock::SystemClock;
 use skiff_base::rand::SystemRand;
 use skiff_base::{fs, text};
 use skiff_cluster::encryption;
-use skiff_config::commands::Cli;
+use skiff_config::commands::{Cli, Command};
 use skiff_config::merge::Merged;
 use skiff_config::{CONFIG_FILE, DATA_DIR, EncryptionConfig};
 use skiff_migrate::source::Source;
@@ -154,8 +154,13 @@ impl Target {
             }
         }
 
+        let read = skiff_config::parse(args.into_iter().map(Into::into)).and_then(|command| match command {
+            Command::Server(flags) => flags.read().map(drop),
+            _ => unreachable!("the arguments are those of a server"),
+        });
+
         // Not the error itself: one of clap would be printed as a mistake in the command line of this process.
-        skiff_config::parse(args.into_iter().map(Into::into)).map(drop).map_err(|error| {
+        read.map_err(|error| {
             let text = format!("{error:#}");
             let cause = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
             anyhow!("{}", cause.map(str::trim).collect::<Vec<_>>().join(" "))
