@@ -3,7 +3,6 @@
 //! The format is the number of [`MIGRATIONS`] that the directory has been through. Releases up to 0.5 wrote no number,
 //! which counts as 0. See `docs/development/design/stored-data.md`.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -35,7 +34,7 @@ const _: () = assert!(READABLE_MAX >= MIGRATIONS.len());
 /// Returns the format of `data_dir`, and fails if this release cannot open it. Changes nothing.
 pub fn check(data_dir: &Path) -> Result<usize> {
     let path = data_dir.join(FILE);
-    let text = match fs::read_to_string(&path) {
+    let text = match skiff_base::text::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
         // A directory that cannot be entered is not written either. The start then says what to do.
@@ -75,6 +74,8 @@ fn run(data_dir: &Path, migrations: &[Migration], format: usize) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use skiff_base::fs::read_if_exists;
 

@@ -73,6 +73,7 @@ impl Record {
 
 pub async fn run(flags: SiteFlags) -> Result<()> {
     skiff_restic::installed()?;
+    skiff_host::format::check(&flags.data_dir()?)?;
 
     match flags.step {
         None => with_service(&flags).await,
