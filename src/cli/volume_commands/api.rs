@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -114,9 +114,6 @@ impl Api {
 
         match tokio::time::timeout(NODE_TIMEOUT, asking).await.context("timed out")?? {
             Ok(body) => serde_json::from_slice(&body).context("unexpected response"),
-            Err(status) if status.is(Reason::NotFound) && self.node(node).await?.is_some() => {
-                bail!("it runs an older release: upgrade node {node}")
-            }
             Err(status) => Err(status.into()),
         }
     }

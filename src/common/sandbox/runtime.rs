@@ -89,7 +89,6 @@ struct Child {
     sockets: BTreeMap<Endpoint, Arc<OwnedFd>>,
     parent: Option<Parent>,
     orphaned_at: Instant,
-    /// How many checks in a row have found the parent's port open.
     /// Set while the child drains.
     end_by: Option<Instant>,
 }
