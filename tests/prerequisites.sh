@@ -138,8 +138,8 @@ has_commit() { git -c safe.directory="$PWD" cat-file -e "$1^{commit}" 2>/dev/nul
 # build_release COMMIT PROFILE VARIABLE: builds that commit's binary, unless it exists, and prints its path. PROFILE is debug or release.
 build_release() (
   build_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-  binary=$build_dir/$1/$2/skiff
-  [ ! -x "$binary" ] || { echo "$binary"; exit; }
+  built=$build_dir/$1/$2/skiff
+  [ ! -x "$built" ] || { echo "$built"; exit; }
 
   has_commit "$1" || {
     echo "this checkout lacks the commit $1 of an earlier release. In a shallow clone, run 'git fetch --unshallow'." \
@@ -158,7 +158,7 @@ build_release() (
   [ "$2" = debug ] || arguments=(build --release --bin skiff)
   # Cargo keeps workspace crates that go through a wrapper apart, so those of this checkout are neither replaced nor reused.
   CARGO_BUILD_BUILD_DIR=$build_dir CARGO_TARGET_DIR=$build_dir/$1 RUSTC_WORKSPACE_WRAPPER=/usr/bin/env CARGO_INCREMENTAL=0 \
-    nice -n 19 cargo "${arguments[@]}" --quiet --locked >&2 && echo "$binary"
+    nice -n 19 cargo "${arguments[@]}" --quiet --locked >&2 && echo "$built"
 )
 
 # build_old_release PROFILE: sets SKIFF_OLD_BINARY, unless it is set.
