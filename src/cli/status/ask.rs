@@ -173,6 +173,14 @@ async fn add_view_of_agent(report: &mut Report, process: &Process) {
     };
     report.api = ApiState { url: format!("https://{}", server.authority()), reachable: true };
 
+    // Such an agent runs no kubelet, and its Node still shows the version and the state from before.
+    if let Ok(seed) = process.url.parse()
+        && let Some(skew) = probe::skew_with(&seed).await
+    {
+        let message = format!("the agent waits for a server of another version than {}", process.url);
+        return report.add([Problem::error("NotJoined", message, format!("Containers keep running, but {skew}."))]);
+    }
+
     report.add(problems::of_registration(&nodes, process));
     let (nodes, found) = problems::of_nodes(&nodes, process);
     report.nodes = Some(nodes);

@@ -158,6 +158,11 @@ fn refused_version(reason: &str, role: &str, name: &str, skew: Skew) -> Problem 
 }
 
 pub fn no_leader(servers: &[Server]) -> Problem {
+    // The refused servers may have a leader among themselves, and a reset would split the cluster.
+    if let Some(skew) = servers.iter().find_map(|server| Skew::with_version(&server.version)) {
+        let message = "this server has no leader, since it refuses other servers for their version";
+        return Problem::error(NO_LEADER, message, format!("Do not reset the cluster: {skew}."));
+    }
     Problem::error(NO_LEADER, "no server is the leader, so all writes fail", without_leader(servers))
 }
 

@@ -9,6 +9,7 @@ mod machine;
 mod policies;
 mod ports;
 mod traefik;
+mod versions;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -79,6 +80,7 @@ async fn findings_of(command: Vec<OsString>, may_wait: bool) -> Result<Vec<Findi
                 findings.extend(ranges_in_use(&config).await);
             }
             findings.extend(joining::of_server(&config, may_wait).await);
+            findings.extend(versions::of_server(&config).await);
             findings.extend(deprecated::check(&config.kubeconfig).await);
             findings.extend(policies::check(&config).await);
             findings.extend(traefik::check(&config).await);
@@ -90,6 +92,7 @@ async fn findings_of(command: Vec<OsString>, may_wait: bool) -> Result<Vec<Findi
             findings.extend(node(&config.data_dir, &config.node));
             findings.extend(host(&config.data_dir, &join::agent::pod_networks(&config.data_dir)).await);
             findings.push(joining::of_agent(&config, may_wait).await);
+            findings.extend(versions::of_follower(&config.server).await);
             findings
         }
         _ => vec![Finding::Error("expected `server` or `agent`".into())],

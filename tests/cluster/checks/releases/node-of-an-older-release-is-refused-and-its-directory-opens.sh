@@ -14,6 +14,10 @@ remedy="install ${own%.*}.$((${own#*.} - 1)) on the machines with $(release_of "
 SKIFF_BIN=$REFUSED up 2; web default web n2
 ip=$(field pod/web .status.podIP) before=$(container)
 
+# The installer and Plans run this before they replace anything.
+is "the check of the server" ".*cut off from n2.*$remedy.*" "$(on 1 skiff check -q server -d $D/1 --node-name n1 --write-kubeconfig $D/kc 2>&1 | grep 'cut off')"
+is "the check of the agent" ".*cut off from the server.*$remedy.*" "$(on 2 skiff check -q agent -d $D/2 --node-name n2 --server $API 2>&1 | grep 'cut off')"
+
 restart 1 "$NEW"
 within 120 is_upgraded n1 || wrong "the server's directory does not open: $(tail -n 1 $D/1.log)"
 restart 2 "$REFUSED"

@@ -15,6 +15,7 @@ use crate::cluster::SERVER;
 use crate::join::{NODE, predecessor};
 use crate::settings::AgentSettings;
 use skiff_base::fs;
+use skiff_base::version::Skew;
 use skiff_client::remote::{Endpoint, RemoteBackend, read};
 use skiff_object::{Reason, Status};
 use skiff_security::dynamic_certificate::DynamicCertificate;
@@ -76,6 +77,20 @@ pub async fn try_server(server: &ServerUrl, token: &str) -> Result<Endpoint, Joi
     let credentials = Credentials { authority: None, identity: None, token: Some(JoinToken::parse(token)) };
     let server = endpoint_of(server);
     credentials.offer(&server, SERVER).await.map(|()| server)
+}
+
+/// Compares this program with the release of `server`. Returns `None` too if the server does not tell its version.
+///
+/// The server is not verified, so the result is only advice.
+pub async fn skew_with(server: &ServerUrl) -> Option<Skew> {
+    let asking = async {
+        let tls = tls::unverified_client_config(None).ok()?;
+        let remote = RemoteBackend::new(endpoint_of(server), [(ANONYMOUS.to_owned(), tls)]);
+        let response = remote.send(ANONYMOUS, http::Request::get("/version").body(Full::default()).ok()?).await.ok()?;
+        let document: serde_json::Value = serde_json::from_slice(&read(response.into_body()).await.ok()?).ok()?;
+        Skew::with_version(document["gitVersion"].as_str()?)
+    };
+    tokio::time::timeout(TIMEOUT, asking).await.ok()?
 }
 
 fn identity(files: &AgentFiles) -> Result<Option<Identity>> {

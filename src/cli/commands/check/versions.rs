@@ -1,0 +1,65 @@
+//! Stops an upgrade that would cut this machine off from its cluster, or other machines from this server.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Result;
+use http::Method;
+
+use super::Finding;
+use super::policies::{ANSWER_LIMIT, kubeconfig_of};
+use skiff_admin as admin;
+use skiff_base::version::{Release, Skew};
+use skiff_client::Client;
+use skiff_cluster::cluster::{MEMBERS, MemberView};
+use skiff_cluster::join::agent::probe;
+use skiff_config::ServerConfig;
+use skiff_config::values::ServerUrl;
+use skiff_object::kind::NODE;
+use skiff_object::view::Node;
+use skiff_object::{Options, User};
+
+const MACHINES_NAMED_MAX: usize = 10;
+
+/// For an agent or a witness, which follows the servers.
+pub async fn of_follower(server: &ServerUrl) -> Option<Finding> {
+    Some(refusal(&format!("the server at {}", server.host), probe::skew_with(server).await?))
+}
+
+/// Finds nothing for a server that does not run, or that runs this release already.
+pub async fn of_server(config: &ServerConfig) -> Option<Finding> {
+    if config.witness {
+        return of_follower(config.server.as_ref()?).await;
+    }
+    // The other checks report a server that does not answer.
+    let mut versions = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig_of(config)?)).await.ok()?.ok()?;
+    if versions.remove(&config.node.name).and_then(|own| Release::of(&own)) == Some(Release::CURRENT) {
+        return None;
+    }
+
+    versions.retain(|_, version| Skew::with_version(version).is_some());
+    let skew = versions.values().find_map(|version| Skew::with_version(version))?;
+    let names = Vec::from_iter(versions.into_keys().take(MACHINES_NAMED_MAX));
+    Some(refusal(&names.join(", "), skew))
+}
+
+fn refusal(others: &str, skew: Skew) -> Finding {
+    Finding::Error(format!(
+        "this version would be cut off from {others}, because {skew}. To upgrade them together, set \
+         SKIFF_INSTALL_SKIP_CHECK=true"
+    ))
+}
+
+/// Returns the versions of all nodes and members, by name.
+async fn read(kubeconfig: &Path) -> Result<BTreeMap<String, String>> {
+    let client = Client::new(Arc::new(admin::connect(kubeconfig).await?), User::named(admin::USER, &[]), "skiff-check");
+    let nodes = client.list(&NODE, "", Options::default()).await?.items;
+    let of_nodes =
+        nodes.iter().map(|it| (it.key().name().to_owned(), it.view::<Node>().status.node_info.kubelet_version.clone()));
+
+    // The first release has no members.
+    let answer = admin::exchange(kubeconfig, Method::GET, MEMBERS, Default::default()).await?;
+    let members: Vec<MemberView> = answer.map_or(Ok(Vec::new()), |body| serde_json::from_slice(&body))?;
+    Ok(of_nodes.chain(members.into_iter().map(|view| (view.member.name, view.member.version))).collect())
+}
