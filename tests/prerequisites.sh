@@ -14,7 +14,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
     patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync sudo faketime python3-venv)
   copies_packages=(attr:setfattr acl:setfacl xfsprogs:mkfs.xfs btrfs-progs:mkfs.btrfs)
   acme_packages=(pebble bind9:/usr/sbin/named bind9-dnsutils:dig)
-  lint_packages=(nodejs:node npm python3-venv)
+  lint_packages=(python3-venv)
 }
 
 # Prints the path of the program $1. The links that an installed skiff or k3s has made under such names as kubectl do not count.
@@ -86,20 +86,27 @@ install_packages() (
 install_moto() {
   python3 -c 'import moto.server, flask_cors' 2>/dev/null || [ -x target/moto/bin/moto_server ] && return 0
   # Python compiles the few modules that are used.
-  python3 -m venv target/moto && target/moto/bin/pip install --quiet --no-compile 'moto[s3]==5.2.1' flask flask-cors
+  python3 -m venv target/moto && target/moto/bin/pip install --quiet --no-compile 'moto[s3]==5.2.7' flask flask-cors
 }
 
 # The official Kubernetes client for Python.
 install_python_client() {
   target/client/bin/python3 -c 'import kubernetes' 2>/dev/null && return 0
-  python3 -m venv target/client && target/client/bin/pip install --quiet --no-compile 'kubernetes==37.0.2'
+  python3 -m venv target/client && target/client/bin/pip install --quiet --no-compile 'kubernetes==37.0.3'
+}
+
+# Debian's package is too old.
+has_node() {
+  local major_min=26
+  [ "$(node -p 'parseInt(process.versions.node)' 2>/dev/null)" -ge $major_min ] 2>/dev/null ||
+    { echo "install Node.js $major_min or later, with npm" >&2; false; }
 }
 
 # Chromium, and what drives it.
 install_browser() {
-  install_packages nodejs:node npm chromium || return 1
+  has_node && install_packages chromium || return 1
   [ -d target/browser/node_modules/playwright-core ] ||
-    npm install --silent --no-audit --no-fund --prefix target/browser playwright-core@1.64.1 >/dev/null
+    npm install --silent --no-audit --no-fund --prefix target/browser playwright-core@1.66.1 >/dev/null
 }
 
 # The checks need a newer kubectl than Debian's.

@@ -104,6 +104,7 @@ fetch_crates() { cargo fetch --quiet --locked && shim_cargo fetch --quiet --lock
 
 lint() {
   must install_packages "${build_packages[@]}" "${lint_packages[@]}"
+  must has_node
   one cargo fmt --all --check
   one cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim,skiff-fuzz/targets -- -D warnings
   one shim_cargo fmt --check

@@ -11,7 +11,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 300
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The checks create namespaces, mount file systems and run containers. Loop devices appear only in the host's /dev.
       options: --privileged --init --volume /tmp --volume /dev:/dev
     steps:

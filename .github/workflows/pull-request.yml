@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces, mount file systems and run containers, whose overlays need a real file system.
       options: --privileged --init --volume /tmp --volume /dev:/dev
     steps:
@@ -24,8 +24,11 @@ jobs:
       - name: Install the tools
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends nodejs npm python3-venv fuse3
+          apt-get install -y --no-install-recommends python3-venv fuse3
           rustup component add clippy rustfmt
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: azure/setup-helm@v4
       - run: .ci/run
   dependencies:

@@ -62,7 +62,8 @@ impl Authority {
         let certificate = params.signed_by(&self.key, &self.issuer)?;
 
         let key = PrivatePkcs8KeyDer::from(self.key.serialize_der());
-        let mut config = ClientConfig::builder()
+        let mut config = ClientConfig::builder_with_provider(skiff_security::tls::provider())
+            .with_safe_default_protocol_versions()?
             .with_root_certificates(self.roots.clone())
             .with_client_auth_cert(vec![certificate.der().clone()], key.into())?;
         config.alpn_protocols = vec![b"h2".to_vec()];

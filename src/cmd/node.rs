@@ -468,7 +468,7 @@ impl NetworkPlan {
 
     /// Never returns.
     async fn sweep_strays(pods: &PodNetwork, kubelet: &Shutdown) {
-        for round in 1.. {
+        for round in 1..u32::MAX {
             tokio::time::sleep(STRAY_SWEEP.delay(round)).await;
             if let Err(error) = Self::stop_strays(pods, kubelet).await {
                 tracing::warn!("cannot restart the pods of a former pod CIDR; retrying: {error:#}");

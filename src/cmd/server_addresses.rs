@@ -1,7 +1,6 @@
 //! The addresses of a running server: its own, which may change, and the virtual IP of the control plane.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,11 +81,7 @@ async fn record_conflicts(recorder: &EventRecorder, obstacles: &mut watch::Recei
     }
 }
 
-async fn follow_health(
-    store: Store,
-    ips: BTreeSet<IpAddr>,
-    wanted: watch::Sender<BTreeSet<IpAddr>>,
-) -> Result<(), Infallible> {
+async fn follow_health(store: Store, ips: BTreeSet<IpAddr>, wanted: watch::Sender<BTreeSet<IpAddr>>) -> Result<(), !> {
     loop {
         until_healthy_is(true, &store).await;
         wanted.send_replace(ips.clone());

@@ -4,7 +4,6 @@
 //! server.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -78,7 +77,7 @@ impl Plugin {
                     let Some(plugin) = weak.upgrade() else { return };
                     let service = service_fn(move |request| {
                         let plugin = plugin.clone();
-                        async move { Ok::<_, Infallible>(plugin.answer(request).await) }
+                        async move { Ok::<_, !>(plugin.answer(request).await) }
                     });
                     let http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
                     tokio::spawn(http.serve_connection(TokioIo::new(stream), service));
@@ -88,10 +87,7 @@ impl Plugin {
         })
     }
 
-    async fn answer(
-        &self,
-        request: Request<Incoming>,
-    ) -> Response<http_body_util::combinators::BoxBody<Bytes, Infallible>> {
+    async fn answer(&self, request: Request<Incoming>) -> Response<http_body_util::combinators::BoxBody<Bytes, !>> {
         if self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }

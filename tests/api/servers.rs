@@ -105,7 +105,7 @@ type Acknowledged = Arc<Mutex<Vec<(String, u64, Instant)>>>;
 
 /// Creates objects in a loop, rotating over the servers.
 async fn write(clients: Vec<Client>, writer: usize, acknowledged: Acknowledged) {
-    for n in 0.. {
+    for n in 0..usize::MAX {
         let client = &clients[(writer + n) % clients.len()];
         let name = format!("w{writer}-{n}");
         match tokio::time::timeout(Duration::from_secs(12), client.create(&CONFIG_MAP, config_map(&name))).await {

@@ -98,7 +98,7 @@ async fn write_for_ever(dir: &Path) {
 async fn write_one(store: &Store, writer: u64, had: &BTreeMap<Key, u64>) {
     let key = Key::of("pods", "crash", &format!("writer-{writer}"));
     let first = had.get(&key).map_or(0, |value| value + 1);
-    for value in first.. {
+    for value in first..u64::MAX {
         let revision = put(store, put_command(&key, value)).await;
         say(&format!("wrote {key} {value} {revision}"));
         if value % 5 == writer % 5 {

@@ -46,7 +46,7 @@ make_root() {
   local version
   mmdebstrap --quiet --variant=minbase --include=sudo,git "${SKIFF_CLONE_SUITE:-trixie}" "$root"
   # A proxy of this machine may have an authority of its own.
-  [ ! -d /usr/local/share/ca-certificates ] || cp -r /usr/local/share/ca-certificates "$root/usr/local/share/"
+  [ ! -d /usr/local/share/ca-certificates ] || cp -R /usr/local/share/ca-certificates "$root/usr/local/share/"
   echo NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt >>"$root/etc/environment"
   git -C "$sources" bundle create --quiet "$root/srv/skiff.bundle" HEAD
   version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$sources/Cargo.toml")

@@ -18,7 +18,7 @@ unexplained() {
 }
 
 for file in "$@"; do
-  cut -d ' ' -f 1 tests/mutants/files.txt | grep -qxF "$file" || { echo "tests/mutants/files.txt does not list $file" >&2; exit 2; }
+  grep -qxF "$file" <(cut -d ' ' -f 1 tests/mutants/files.txt) || { echo "tests/mutants/files.txt does not list $file" >&2; exit 2; }
 done
 
 status=0

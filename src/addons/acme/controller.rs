@@ -3,7 +3,6 @@
 //! Only passes change the state, and they store it before an order starts.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,7 +98,7 @@ pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &Even
     });
 }
 
-async fn run(issuers: Arc<Issuers>, recorder: EventRecorder) -> Result<(), Infallible> {
+async fn run(issuers: Arc<Issuers>, recorder: EventRecorder) -> Result<(), !> {
     issuers.cache.synced().await;
     let (jobs, new_jobs) = unbounded_channel();
     let (finish, outcomes) = unbounded_channel();

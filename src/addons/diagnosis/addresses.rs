@@ -82,7 +82,7 @@ pub fn problem(reader: &Reader<'_>, template: &Template<'_>) -> Option<Problem> 
 
 /// A sentence for the remedy, if `pod` cannot resolve its peers because they are as unready as it is.
 pub fn hint(reader: &Reader<'_>, pod: &ObjectRef, output: &str) -> Option<String> {
-    let tree = Some(pod).filter(|_| output::has_unresolved_name(output)).map(|pod| reader.tree(pod))?;
+    let tree = output::has_unresolved_name(output).then(|| reader.tree(pod))?;
     let name = tree.text("spec.subdomain");
     let service = reader.tree(reader.find(&SERVICE, pod.key().namespace(), name).found()?);
     let is_hidden =

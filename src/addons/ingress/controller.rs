@@ -5,7 +5,6 @@
 //! Its other objects are owned by the packaged IngressClass, so they are collected when the component is disabled.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::convert::Infallible;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -110,7 +109,7 @@ async fn run(
     recorder: EventRecorder,
     cluster_domain: String,
     neighbours: Neighbours,
-) -> Result<(), Infallible> {
+) -> Result<(), !> {
     cache.synced().await;
     let others = [
         &SERVICE,

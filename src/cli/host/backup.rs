@@ -215,9 +215,9 @@ impl Drop for DelayedSignals {
 pub fn is_same_file(one: &Path, other: &Path) -> bool {
     let (Ok(first), Ok(second)) = (one.metadata(), other.metadata()) else { return false };
     let digest = |path: &Path| {
-        let mut hasher = Sha256::new();
+        let mut hasher = digest_io::IoWrapper(Sha256::new());
         io::copy(&mut File::open(path).ok()?, &mut hasher).ok()?;
-        Some(hasher.finalize())
+        Some(hasher.0.finalize())
     };
 
     let is_one_inode = (first.dev(), first.ino()) == (second.dev(), second.ino());

@@ -133,7 +133,7 @@ impl InitSystem {
             remove_if_exists(&link)?;
         }
 
-        let unit = Some(layout.unit(name)).filter(|_| !layout.is_of_package());
+        let unit = (!layout.is_of_package()).then(|| layout.unit(name));
         let own = [files.openrc_script, files.environment, files.runner, files.upgrade_command];
         for file in own.into_iter().chain(unit).filter(|file| file.exists()) {
             remove_if_exists(&file)?;

@@ -218,7 +218,7 @@ fn find_replaced(init: InitSystem, options: &Options, new: &Service) -> Result<O
             installed.role,
             new.role
         );
-        replaced = Some(installed).filter(|_| name != new.name);
+        replaced = (name != new.name).then_some(installed);
     }
     Ok(replaced)
 }

@@ -129,9 +129,9 @@ fn verify_snapshot(file: &File) -> Result<()> {
     if len % 512 != 32 {
         return Ok(());
     }
-    let mut digest = Sha256::new();
+    let mut digest = digest_io::IoWrapper(Sha256::new());
     io::copy(&mut file.take(len - 32), &mut digest)?;
-    if digest.finalize()[..] != read_at(file, len - 32, 32)? {
+    if digest.0.finalize()[..] != read_at(file, len - 32, 32)? {
         return Err(Corrupted("the checksum of the snapshot is wrong"));
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Decrypts values that kube-apiserver encrypted at rest: `k8s:enc:PROVIDER:v1:KEY-NAME:`, a nonce, the ciphertext.
 
-use aes::cipher::{BlockDecrypt, KeyInit, KeyIvInit, StreamCipher};
+use aes::cipher::{BlockCipherDecrypt, KeyInit, KeyIvInit, StreamCipher};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use poly1305::Poly1305;
@@ -73,9 +73,9 @@ fn aescbc(secret: &[u8], data: &[u8], _: &str) -> Option<Vec<u8>> {
     (is_object && count > 0 && padding.iter().all(|byte| *byte == count)).then_some(plain)
 }
 
-fn decrypt_blocks<C: BlockDecrypt + KeyInit>(secret: &[u8], data: &mut [u8]) -> Option<()> {
+fn decrypt_blocks<C: BlockCipherDecrypt + KeyInit>(secret: &[u8], data: &mut [u8]) -> Option<()> {
     let cipher = C::new_from_slice(secret).ok()?;
-    data.chunks_mut(BLOCK_BYTES).for_each(|block| cipher.decrypt_block(block.into()));
+    cipher.decrypt_blocks(aes::cipher::Array::slice_as_chunks_mut(data).0);
     Some(())
 }
 

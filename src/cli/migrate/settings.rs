@@ -180,7 +180,7 @@ pub fn of_k0s(config: &Tree) -> Flags {
     }
     flags.set_default("service-account-issuer", "https://kubernetes.default.svc");
 
-    let kine = Some(config.text("spec.storage.kine.dataSource")).filter(|_| sqlite_of_k0s(config).is_none());
+    let kine = sqlite_of_k0s(config).is_none().then(|| config.text("spec.storage.kine.dataSource"));
     let etcd = texts(config, "spec.storage.etcd.externalCluster.endpoints");
     kine.into_iter().chain(etcd).for_each(|endpoint| flags.add("datastore-endpoint", endpoint));
     flags

@@ -2,7 +2,6 @@
 //!
 //! A file in the data directory makes a server a drill. It is written before the restored state, and only a user deletes it.
 
-use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -106,7 +105,7 @@ pub fn refuse_returned_shares(data_dir: &Path) -> Result<()> {
 }
 
 /// Repeats [`refuse_returned_shares`] whenever something is mounted, until it fails. The server has to end at once then.
-pub async fn guard_against_shares(data_dir: &Path) -> Result<Infallible> {
+pub async fn guard_against_shares(data_dir: &Path) -> Result<!> {
     let watch = Arc::new(mounts::Watch::open().context(NO_MOUNTS)?);
     loop {
         let watch = watch.clone();

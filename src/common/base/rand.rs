@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 /// A source of random bytes: the operating system, or a seed.
 pub trait Rand: Send + Sync + 'static {
@@ -24,7 +24,7 @@ pub struct SystemRand(Mutex<StdRng>);
 
 impl SystemRand {
     pub fn shared() -> RandRef {
-        Arc::new(Self(Mutex::new(StdRng::from_os_rng())))
+        Arc::new(Self(Mutex::new(rand::make_rng())))
     }
 
     /// A generator that returns the same sequence for the same seed.

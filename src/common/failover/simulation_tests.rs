@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fence::{Fence, Renewal};
 use crate::lease::{DURATION, Holder, HolderStep, Leader, Lease, Pods, RENEW_INTERVAL, State, WATCHDOG_TIMEOUT};

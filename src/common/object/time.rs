@@ -52,7 +52,7 @@ impl Timestamp {
 
     /// The mail header format: `Fri, 15 Jan 2027 08:00:00 +0000`.
     pub fn rfc1123(self) -> String {
-        let time = self.0.to_zoned(jiff::tz::TimeZone::UTC);
+        let time = self.0.to_zoned_datetime(jiff::tz::TimeZone::UTC);
         time.strftime("%a, %d %b %Y %H:%M:%S +0000").to_string()
     }
 

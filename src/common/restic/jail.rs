@@ -3,7 +3,6 @@
 //! Its root has the volume, the cache, a temporary directory, two devices, the program and its libraries. So a link
 //! that a pod swaps in leads nowhere. Without a volume, a process that may not mount runs without that root.
 
-use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -63,7 +62,7 @@ pub fn main() -> ExitCode {
     ExitCode::from(FAILED)
 }
 
-fn become_restic() -> io::Result<Infallible> {
+fn become_restic() -> io::Result<!> {
     let plan = std::env::var(PLAN).map_err(|_| io::Error::other("only skiff starts this program"))?;
     let plan: Plan = serde_json::from_str(&plan)?;
     die_with(plan.parent_pid)?;

@@ -3,7 +3,6 @@
 //! It sees what restic does not tell: why a request has failed, which snapshot was saved, which locks are left.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -163,7 +162,7 @@ impl Relay {
         traffic.fatal.is_some() || traffic.missing_pack.is_some()
     }
 
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) -> Infallible {
+    pub async fn serve(self: Arc<Self>, listener: TcpListener) -> ! {
         let anonymous = Limits::anonymous(CONNECTIONS_MAX, CONNECTIONS_MAX, WhenFull::CloseOldest);
         let budget = Budget::new("restic", Limits { members_max: CONNECTIONS_MAX, ..anonymous });
         let mut connections = FuturesUnordered::new();
@@ -214,7 +213,7 @@ impl Relay {
                 true => self.clone().forward(request).boxed(),
                 false => std::future::ready(bare(StatusCode::UNAUTHORIZED)).boxed(),
             };
-            answer.map(Ok::<_, Infallible>)
+            answer.map(Ok::<_, !>)
         });
 
         let mut builder = hyper::server::conn::http1::Builder::new();

@@ -42,7 +42,7 @@ fn compare_with_k3s(hash: &str, password: &str) -> Option<bool> {
     let r = r.parse().ok().filter(|r| *r <= K3S_COST.1)?;
     let p = p.parse().ok().filter(|p| *p <= K3S_COST.2)?;
     // This also refuses a key that is too short to prove anything.
-    let params = scrypt::Params::new(log_n, r, p, key.len()).ok()?;
+    let params = scrypt::Params::new(log_n, r, p).ok()?;
 
     let mut derived = vec![0; key.len()];
     scrypt::scrypt(password.as_bytes(), &salt, &params, &mut derived).ok()?;

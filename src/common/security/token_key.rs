@@ -4,7 +4,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +15,7 @@ use x509_parser::public_key::PublicKey;
 
 use super::keys::{self, KeyError};
 use super::tokens::{Claims, TokenError};
-use super::{SecurityError, ca, read_pem};
+use super::{SecurityError, ca, jwt, read_pem};
 use skiff_base::fs;
 
 /// Maximum length of a token.
@@ -75,8 +75,7 @@ impl TokenKey {
     }
 
     pub fn sign(&self, claims: &impl Serialize) -> Result<String, TokenError> {
-        jsonwebtoken::encode(&self.header, claims, &self.signing)
-            .map_err(|error| TokenError::Malformed(error.to_string()))
+        jwt::encode(&self.header, claims, &self.signing).map_err(|error| TokenError::Malformed(error.to_string()))
     }
 
     /// Verifies a token that one of `issuers` issued and that is valid at `now_secs`. Returns its claims.
@@ -95,13 +94,8 @@ impl TokenKey {
         // Tokens of old Kubernetes versions have no key ID, so every key is tried.
         let next = self.next.read();
         for VerifyingKey { algorithm, key, .. } in self.verifying.iter().chain(next.as_ref()) {
-            let mut validation = Validation::new(*algorithm);
-            // The library would read the system clock, so expiry and audience are checked elsewhere.
-            validation.validate_exp = false;
-            validation.validate_aud = false;
-            validation.required_spec_claims.clear();
-            match jsonwebtoken::decode::<C>(token, key, &validation) {
-                Ok(decoded) => return Ok(decoded.claims),
+            match jwt::decode(token, key, *algorithm) {
+                Ok(claims) => return Ok(claims),
                 Err(error) => failure = TokenError::Malformed(error.to_string()),
             }
         }

@@ -4,7 +4,6 @@
 //! over another connection: until then, the node's proxy sends pods there.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -20,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const WATCH_SECS: i64 = 24 * 3_600;
 
 /// Follows the endpoints of the `kubernetes` Service at `server`, if there are other servers.
-pub(super) async fn follow_reports(pool: &ServerPool, server: &Server, user: &str) -> Infallible {
+pub(super) async fn follow_reports(pool: &ServerPool, server: &Server, user: &str) -> ! {
     loop {
         // The pool owns the sender, so this cannot fail.
         let _ = pool.changes().wait_for(|_| pool.to_hold().len() > 1).await;

@@ -1,6 +1,5 @@
 //! An HTTPS test server on loopback.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,8 +25,12 @@ pub struct Loopback {
 pub async fn listen() -> (Loopback, TcpListener, TlsAcceptor) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned(), "hook.default.svc".to_owned()]).unwrap();
     let key = made.signing_key.serialize_der().try_into().unwrap();
-    let config =
-        ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+    let config = ServerConfig::builder_with_provider(skiff_security::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![made.cert.der().clone()], key)
+        .unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://localhost:{}", listener.local_addr().unwrap().port());
     (Loopback { url, authority: made.cert.pem() }, listener, TlsAcceptor::from(Arc::new(config)))
@@ -50,7 +53,7 @@ pub async fn serve(
                     let path = request.uri().path().to_owned();
                     let body = request.into_body().collect().await.unwrap().to_bytes();
                     let (code, said) = answer(&path, &body);
-                    Ok::<_, Infallible>(Response::builder().status(code).body(Full::<Bytes>::from(said)).unwrap())
+                    Ok::<_, !>(Response::builder().status(code).body(Full::<Bytes>::from(said)).unwrap())
                 }
             });
             let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;

@@ -443,7 +443,7 @@ fn excerpts(expected: &str, got: &str) -> String {
 
 /// The field that a case changed, without the keys that users choose.
 fn field_of(case: &Value) -> String {
-    let added = Some(&case["value"][0]).filter(|_| case["how"] == "add");
+    let added = (case["how"] == "add").then(|| &case["value"][0]);
     let steps = case["path"].as_array().into_iter().flatten().chain(added).filter_map(Value::as_str);
     let mut names: Vec<&str> = Vec::new();
     let mut before = "";

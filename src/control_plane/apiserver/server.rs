@@ -1,6 +1,5 @@
 //! The listener: serves each TLS connection until the client closes it or the server drains.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -322,7 +321,7 @@ impl Connection {
         &self,
         request: Request<Incoming>,
         under_way: Arc<()>,
-    ) -> impl Future<Output = Result<Answer, Infallible>> + use<> {
+    ) -> impl Future<Output = Result<Answer, !>> + use<> {
         let is_anonymous = self.place.is_anonymous();
         // With header compression, the head in memory can be far larger than what was received.
         let header_bytes = |value: &HeaderValue| value.len() + HEADER_OVERHEAD_BYTES;

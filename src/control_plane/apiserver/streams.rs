@@ -112,7 +112,7 @@ impl Wake for LongRunningStreams {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let want = |phase| (phase != IDLE).then_some(WANTED);
-        if self.phase.fetch_update(Ordering::AcqRel, Ordering::Acquire, want).is_err() {
+        if self.phase.try_update(Ordering::AcqRel, Ordering::Acquire, want).is_err() {
             self.connection.wake();
         }
     }

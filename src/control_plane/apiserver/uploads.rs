@@ -115,14 +115,13 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use futures_util::{FutureExt, StreamExt, stream};
 
     use super::*;
 
     fn chunks(count: usize, len: usize) -> Body {
-        Body::from_stream(stream::iter((0..count).map(move |index| Ok::<_, Infallible>(vec![index as u8; len]))))
+        Body::from_stream(stream::iter((0..count).map(move |index| Ok::<_, !>(vec![index as u8; len]))))
     }
 
     #[tokio::test]
@@ -141,7 +140,7 @@ mod tests {
     async fn bodies_that_never_end_hold_up_only_their_own_namespace() {
         let uploads = Uploads::default();
         let accounts: Vec<_> = (0..40).map(|number| User::service_account("a", &number.to_string())).collect();
-        let endless = || Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
+        let endless = || Body::from_stream(stream::pending::<Result<Bytes, !>>());
         let mut stalled: stream::FuturesUnordered<_> =
             accounts.iter().map(|it| uploads.read(it, endless(), || ())).collect();
 

@@ -1,6 +1,5 @@
 //! The server's endpoints for tunnels: agents keep sessions here, and other servers ask for connections to their nodes.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
@@ -99,7 +98,7 @@ async fn session(State(server): Server, axum::Extension(progress): RequestExtens
         let request = session.next().await?;
         let mut line = serde_json::to_vec(&request).unwrap_or_default();
         line.push(b'\n');
-        Some((Ok::<_, Infallible>(Bytes::from(line)), session))
+        Some((Ok::<_, !>(Bytes::from(line)), session))
     });
     let requests = requests.take_until(stopping(&server.api.scope)).take_until(revoked);
     let mut answer = Answer::new(Body::from_stream(requests));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD as BASE64_URL};
-use jsonwebtoken::{Algorithm, EncodingKey};
+use ring::hmac;
 
 use crate::runtime::{Controller, Plan, Wake};
 use skiff_client::{Change, ObjectView, Snapshot};
@@ -114,16 +114,15 @@ fn signature(secret: &ObjectView<Secret>, content: &str, now: Timestamp) -> Opti
             Expiration::At(end) => end > now,
             Expiration::Unreadable => false,
         };
-    is_good.then(|| detached(content, &id, &key)).flatten().map(|signature| (id, signature))
+    is_good.then(|| detached(content, &id, &key)).map(|signature| (id, signature))
 }
 
 /// A detached JWS of `content`: the verifier already has the payload.
-fn detached(content: &str, id: &str, key: &str) -> Option<String> {
+fn detached(content: &str, id: &str, key: &str) -> String {
     let header = BASE64_URL.encode(format!(r#"{{"alg":"HS256","kid":{}}}"#, json!(id)));
     let message = format!("{header}.{}", BASE64_URL.encode(content));
-    let key = EncodingKey::from_secret(key.as_bytes());
-    let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key, Algorithm::HS256).ok()?;
-    Some(format!("{header}..{signature}"))
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), message.as_bytes());
+    format!("{header}..{}", BASE64_URL.encode(signature))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! assumed. While a cycle waits for an extender, changes wait too: the cluster stays as the cycle saw it, and no event
 //! that could help its pod is missed.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,7 +76,7 @@ const OF_DEVICES: &[&Kind] = &[&RESOURCE_CLAIM, &RESOURCE_SLICE, &DEVICE_CLASS, 
 
 type InFlight<'c> = FuturesUnordered<BoxFuture<'c, Done>>;
 
-async fn run(context: Arc<Context>) -> Result<(), Infallible> {
+async fn run(context: Arc<Context>) -> Result<(), !> {
     context.cache.synced().await;
     let mut changes = context.cache.subscribe(&[FOLLOWED, OF_DEVICES].concat());
     let mut state = State {

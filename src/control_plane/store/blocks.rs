@@ -83,7 +83,7 @@ fn unpack(packed: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
     if len as usize > BLOCK_BYTES_MAX {
         return Err(WireError::Value { what: WHAT, value: len.into() });
     }
-    let records = lz4_flex::decompress_size_prepended(packed);
+    let records = lz4_flex::block::decompress_size_prepended(packed);
     records.map(Cow::Owned).map_err(|_| WireError::Checksum { what: WHAT })
 }
 
@@ -166,7 +166,7 @@ pub(super) fn encode<'a>(
 
 fn put_records(output: &mut dyn Write, records: &[u8], pack: bool) -> io::Result<()> {
     if pack {
-        let packed = lz4_flex::compress_prepend_size(records);
+        let packed = lz4_flex::block::compress_prepend_size(records);
         if packed.len() < records.len() {
             return put_block(output, PACKED_RECORDS, &packed);
         }

@@ -47,7 +47,7 @@ impl Pack {
         }
         Some(Self {
             tags: tags.into_iter().collect(),
-            bytes: lz4_flex::compress_prepend_size(&out).into(),
+            bytes: lz4_flex::block::compress_prepend_size(&out).into(),
             revision: last.event.revision(),
             position: last.position,
             since: first.at,
@@ -68,7 +68,8 @@ impl Pack {
     }
 
     pub fn events(&self) -> Result<Vec<EventRef>, WireError> {
-        let raw = lz4_flex::decompress_size_prepended(&self.bytes).map_err(|_| WireError::Short { what: WHAT })?;
+        let raw =
+            lz4_flex::block::decompress_size_prepended(&self.bytes).map_err(|_| WireError::Short { what: WHAT })?;
         let mut reader = Reader::new(WHAT, &raw);
         let mut here = BTreeMap::new();
         (0..self.events).map(|_| decode(&mut reader, &mut here)).collect()

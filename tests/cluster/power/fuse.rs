@@ -3,12 +3,13 @@
 use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BackgroundSession, Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 
 use crate::disk::Disk;
@@ -99,25 +100,9 @@ impl Filesystem for Mounted {
         }
     }
 
-    fn setattr(
-        &self,
-        _: &Request,
-        ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
-        reply: ReplyAttr,
-    ) {
-        let done = mode.map_or(Ok(()), |mode| self.lock().set_mode(ino.0, mode as u16));
+    fn setattr(&self, _: &Request, ino: INodeNo, changes: SetAttr, _: Option<FileHandle>, _: bool, reply: ReplyAttr) {
+        let SetAttr { mode, size, .. } = changes;
+        let done = mode.map_or(Ok(()), |mode| self.lock().set_mode(ino.0, mode.bits()));
         let done = done.and_then(|()| size.map_or(Ok(()), |size| self.lock().resize(ino.0, size as usize)));
         match done.and_then(|()| self.attributes(ino.0)) {
             Ok(attributes) => reply.attr(&TTL, &attributes),
@@ -125,12 +110,34 @@ impl Filesystem for Mounted {
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        answer_entry(self.made(parent, name, mode, true), reply);
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyEntry,
+    ) {
+        answer_entry(self.made(parent, name, mode.bits().into(), true), reply);
     }
 
-    fn create(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: i32, reply: ReplyCreate) {
-        match self.made(parent, name, mode, false) {
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyCreate,
+    ) {
+        match self.made(parent, name, mode.bits().into(), false) {
             Ok(attributes) => reply.created(&TTL, &attributes, Generation(0), FileHandle(0), FopenFlags::empty()),
             Err(error) => reply.error(errno(error)),
         }
@@ -152,6 +159,7 @@ impl Filesystem for Mounted {
         to: INodeNo,
         new: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let names = text(name).and_then(|name| Ok((name, text(new)?)));
@@ -196,9 +204,18 @@ impl Filesystem for Mounted {
         }
     }
 
-    fn fallocate(&self, _: &Request, ino: INodeNo, _: FileHandle, at: u64, len: u64, mode: i32, reply: ReplyEmpty) {
+    fn fallocate(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: FileHandle,
+        at: u64,
+        len: u64,
+        mode: FallocateFlags,
+        reply: ReplyEmpty,
+    ) {
         let mut disk = self.lock();
-        let grown = match mode {
+        let grown = match mode.bits() {
             0 => disk.node(ino.0).map(|node| node.content.len().max((at + len) as usize)),
             _ => Err(nix::errno::Errno::EOPNOTSUPP),
         };

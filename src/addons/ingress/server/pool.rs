@@ -180,6 +180,7 @@ impl Pool {
 
 impl Sender {
     /// Queues the request at once, so that the future does not have to hold it.
+    #[expect(clippy::result_large_err, reason = "hyper gives the request back in its error")]
     pub fn send(
         &mut self,
         request: Request<RequestBody>,

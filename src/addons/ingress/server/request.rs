@@ -1,6 +1,5 @@
 //! The way of one request: check, route, filter, authenticate, forward, respond.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -34,10 +33,7 @@ const HEADER_OVERHEAD_BYTES: usize = 32;
 /// A head is in memory as it was received, prepared for the backend, and encoded.
 const HEAD_COPIES: usize = 3;
 
-pub async fn handle(
-    connection: Arc<Connection>,
-    request: Request<Incoming>,
-) -> Result<Response<ResponseBody>, Infallible> {
+pub async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response<ResponseBody>, !> {
     let (mut head, body) = request.into_parts();
     // With header compression, a head can be a thousand times as large as what the client has sent.
     let head_bytes: usize = head.headers.values().map(|value| value.len() + HEADER_OVERHEAD_BYTES).sum();

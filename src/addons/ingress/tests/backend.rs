@@ -21,11 +21,7 @@ pub async fn echo(name: &'static str) -> u16 {
     .await
 }
 
-async fn describe(
-    name: &str,
-    peer: String,
-    request: Request<Incoming>,
-) -> hyper::Result<Response<BoxBody<Bytes, std::convert::Infallible>>> {
+async fn describe(name: &str, peer: String, request: Request<Incoming>) -> hyper::Result<Response<BoxBody<Bytes, !>>> {
     let (head, body) = request.into_parts();
     let mut text = format!("<{name}> {} {} {:?}\n", head.method, head.uri, head.version);
     for (name, value) in &head.headers {

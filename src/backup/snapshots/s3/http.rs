@@ -1,6 +1,5 @@
 //! Transport for S3: one connection for each request, with retries.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ impl Pulse {
         while tokio::time::timeout(time, self.0.notified()).await.is_ok() {}
     }
 
-    fn watch(self, body: Full<Bytes>) -> StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>> {
+    fn watch(self, body: Full<Bytes>) -> StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, !>>> {
         let pieces = body.into_data_stream().map_ok(|data| {
             let starts = (0..data.len()).step_by(Self::PIECE_BYTES);
             stream::iter(starts.map(move |at| Ok(Frame::data(data.slice(at..data.len().min(at + Self::PIECE_BYTES))))))

@@ -15,7 +15,6 @@ mod survivor;
 mod tests;
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,7 +97,7 @@ pub fn start(scope: &Scope, ctx: Arc<Context>) {
 }
 
 impl Relocator {
-    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), !> {
         let cache = &self.ctx.cache;
         cache.synced().await;
         let mut changes = cache.subscribe(&[&NODE, &STORAGE_CLASS, &PERSISTENT_VOLUME, &VOLUME_MOVE, &VOLUME_RESTORE]);

@@ -213,7 +213,7 @@ impl Destination {
     fn survey(&self, cluster: &str) -> Survey {
         let read = |file: &SnapshotFile| {
             let header = Header { lineage: Some(file.saved.lineage.clone()), stamp: file.saved.stamp.clone() };
-            (file.saved.name.clone(), Some(header).filter(|_| file.damage != Some(Damage::Start)))
+            (file.saved.name.clone(), (file.damage != Some(Damage::Start)).then_some(header))
         };
         Survey::of(cluster, self.snapshots.iter().map(read))
     }
@@ -260,7 +260,7 @@ impl Server<'_> {
         let name = stamp.file.clone();
         disk.journal.count_delivery(disk.state.identity.incarnation(), &stamp, true, *now);
 
-        let stamp = Some(stamp).filter(|_| destination.rules == Rules::Present);
+        let stamp = (destination.rules == Rules::Present).then_some(stamp);
         let saved = Saved { name, lineage: disk.state.lineage(), stamp };
         let state = disk.state.clone();
         destination.snapshots.push(SnapshotFile { saved, state, reason, damage: None, number, author: *author });

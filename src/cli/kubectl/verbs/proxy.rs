@@ -1,7 +1,6 @@
 //! `kubectl proxy`: serves the API over plain HTTP, and adds the user's credentials.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
@@ -133,7 +132,7 @@ impl Proxy<'_> {
         let upgrades = &Upgrades::default();
         let service = hyper::service::service_fn(|request| async move {
             let response = self.respond(request, upgrades).await;
-            Ok::<_, Infallible>(response.unwrap_or_else(|error| reply(StatusCode::BAD_GATEWAY, format!("{error:#}\n"))))
+            Ok::<_, !>(response.unwrap_or_else(|error| reply(StatusCode::BAD_GATEWAY, format!("{error:#}\n"))))
         });
         hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())

@@ -3,7 +3,6 @@
 //! `SKIFF_TEST_FAULTS` names a directory. A file `panic/TASK` in it makes a supervised task of that name panic, and is
 //! removed. A file `abort` with `COMPONENT KEY` aborts the process whenever that component works on that object.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,8 +23,8 @@ pub fn abort_if_requested(component: &str, key: &str) {
     }
 }
 
-pub(super) async fn injected_panic(task: &str) -> Infallible {
-    let Some(dir) = dir() else { return std::future::pending().await };
+pub(super) async fn injected_panic(task: &str) -> ! {
+    let Some(dir) = dir() else { std::future::pending::<!>().await };
     let request = dir.join("panic").join(task);
     while std::fs::remove_file(&request).is_err() {
         tokio::time::sleep(CHECK_INTERVAL).await;

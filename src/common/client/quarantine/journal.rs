@@ -53,7 +53,7 @@ impl Journal {
     /// `None` if the work cannot be recorded. It is then done nevertheless.
     pub fn begin(self: Arc<Self>, work: &Work) -> Option<Entry> {
         let take_lowest = |used: u64| Some(used | used.checked_add(1)?);
-        let line = self.used.fetch_update(Relaxed, Relaxed, take_lowest).ok()?.trailing_ones();
+        let line = self.used.try_update(Relaxed, Relaxed, take_lowest).ok()?.trailing_ones();
         let entry = Entry { journal: self, line };
         entry.journal.write(line, &serde_json::to_vec(work).ok()?).ok()?;
         Some(entry)

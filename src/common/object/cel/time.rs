@@ -50,7 +50,7 @@ pub fn method(of: &Value, name: &str, args: &[Value]) -> Option<Outcome> {
         },
         _ => return None,
     };
-    let time = jiff::Timestamp::from_nanosecond(nanos + offset).ok()?.to_zoned(jiff::tz::TimeZone::UTC);
+    let time = jiff::Timestamp::from_nanosecond(nanos + offset).ok()?.to_zoned_datetime(jiff::tz::TimeZone::UTC);
     match name {
         "getFullYear" => int(time.year().into()),
         "getMonth" => int(i128::from(time.month()) - 1),

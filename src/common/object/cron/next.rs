@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::Weekday;
 
 use super::Schedule;
@@ -27,7 +27,8 @@ impl Schedule {
             return None;
         }
 
-        let mut at = Timestamp::from_secs((after.as_secs().div_euclid(MINUTE) + 1) * MINUTE).0.to_zoned(zone.0.clone());
+        let mut at =
+            Timestamp::from_secs((after.as_secs().div_euclid(MINUTE) + 1) * MINUTE).0.to_zoned_datetime(zone.0.clone());
         let last_year = at.year() + YEARS_MAX;
         while at.year() <= last_year {
             at = if !has(self.months, at.month()) {
@@ -46,7 +47,7 @@ impl Schedule {
     }
 
     /// Day of the month and weekday must both match where one of them is `*`; else one is enough.
-    fn is_day(&self, at: &Zoned) -> bool {
+    fn is_day(&self, at: &ZonedDateTime) -> bool {
         let day = has(self.days, at.day());
         let weekday = has(self.weekdays, Weekday::to_sunday_zero_offset(at.weekday()));
         if self.any_day || self.any_weekday { day && weekday } else { day || weekday }
@@ -57,11 +58,11 @@ fn has(set: u64, value: i8) -> bool {
     u32::try_from(value).is_ok_and(|value| set >> value & 1 == 1)
 }
 
-fn later(at: &Zoned, seconds: i64) -> Option<Zoned> {
+fn later(at: &ZonedDateTime, seconds: i64) -> Option<ZonedDateTime> {
     at.checked_add(jiff::SignedDuration::from_secs(seconds)).ok()
 }
 
-fn next_month(at: &Zoned) -> Option<Zoned> {
+fn next_month(at: &ZonedDateTime) -> Option<ZonedDateTime> {
     at.last_of_month().ok()?.tomorrow().ok()?.start_of_day().ok()
 }
 

@@ -7,7 +7,6 @@ use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::elliptic_curve::sec1::ToSec1Point;
 use ring::digest::{self, SHA256, SHA384, SHA512};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{ActiveKeyExchange, KeyProvider, SharedSecret, SupportedKxGroup, WebPkiSupportedAlgorithms};
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme};
@@ -28,7 +27,7 @@ static P521_SHA512: Ecdsa = Ecdsa(Curve::P521, &SHA512, ECDSA_SHA512);
 
 /// Ring's signature algorithms, followed by those of this file.
 pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let ring = default_provider().signature_verification_algorithms;
+    let ring = super::ring_provider().signature_verification_algorithms;
     let all: [Algorithm; 5] = [&P256_SHA512, &P384_SHA512, &P521_SHA256, &P521_SHA384, &P521_SHA512];
 
     // TLS 1.3 uses the first algorithm of a scheme. In TLS 1.2 a scheme names only the digest, and allows every curve.

@@ -51,8 +51,16 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
         key_provider: &curves::Keys,
-        ..rustls::crypto::ring::default_provider()
+        ..ring_provider()
     })
+}
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc would be a second library of its kind"
+)]
+fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 /// Also offers the key exchange on P-521. Servers do without: it is slow, and clients have others.

@@ -26,7 +26,7 @@ pub enum QueryError {
     #[error("{0}")]
     Response(ResponseCode),
     #[error("{0}")]
-    Unreachable(NetError),
+    Unreachable(Box<NetError>),
 }
 
 /// Gives hickory connected UDP sockets. Its own would wait out the timeout for a server that is not running, and lose
@@ -43,7 +43,7 @@ struct ConnectedUdp(UdpSocket);
 pub async fn addresses(config: &ResolvConf, server: SocketAddr, name: &str) -> Result<Vec<IpAddr>, QueryError> {
     // A name that is too long or has invalid characters cannot exist.
     let Ok(name) = Name::from_ascii(name) else { return Ok(Vec::new()) };
-    let pool = pool(config, server).map_err(QueryError::Unreachable)?;
+    let pool = pool(config, server).map_err(|error| QueryError::Unreachable(error.into()))?;
 
     let (v4, v6) = tokio::join!(
         query(config, &pool, Query::query(name.clone(), RecordType::A)),
@@ -82,7 +82,7 @@ async fn query(config: &ResolvConf, pool: &NameServerPool<Sockets>, query: Query
         Ok(response) => Ok(response.answers.iter().filter_map(|record| record.data.ip_addr()).collect()),
         Err(error) if error.is_no_records_found() => Ok(Vec::new()),
         Err(NetError::Dns(DnsError::ResponseCode(code))) => Err(QueryError::Response(code)),
-        Err(error) => Err(QueryError::Unreachable(error)),
+        Err(error) => Err(QueryError::Unreachable(error.into())),
     }
 }
 

@@ -304,17 +304,22 @@ fn a_bootstrap_token_is_valid_only_for_the_api_audience() {
     assert_eq!(audiences(&["vault"]), None);
 }
 
+/// Returns a token that is signed with HS256.
+pub(super) fn with_hmac(header: &Tree, claims: &Tree, secret: &[u8]) -> String {
+    let message = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
+    let signature = ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, secret), message.as_bytes());
+    format!("{message}.{}", BASE64.encode(signature))
+}
+
 #[test]
 fn tokens_with_another_algorithm_or_none_are_refused() {
-    use jsonwebtoken::{Algorithm, EncodingKey, Header};
     let world = world().with_bot();
     let good = world.token(|_| ());
     let payload = good.split('.').nth(1).unwrap();
     let claims: Tree = serde_json::from_slice(&BASE64.decode(payload).unwrap()).unwrap();
     // The public key used as an HMAC secret.
     let public = world.key.jwks()["keys"][0]["x"].as_str().unwrap().to_owned();
-    let secret = EncodingKey::from_secret(&BASE64.decode(public).unwrap());
-    let confused = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &secret).unwrap();
+    let confused = with_hmac(&json!({"alg": "HS256"}), &claims, &BASE64.decode(public).unwrap());
     assert_eq!(world.bearer(&confused), REFUSED);
     let none = BASE64.encode(r#"{"alg":"none"}"#);
     for unsigned in [format!("{none}.{payload}."), format!("{none}.{payload}.AAAA"), format!("..{payload}")] {

@@ -21,7 +21,7 @@ impl Hand {
         let mut hand = Self { len: size as u8, ..Self::default() };
         // The cards dealt so far, sorted.
         let mut sorted = [0; HAND_MAX];
-        for at in 0..size {
+        for (at, dealt) in hand.cards[..size].iter_mut().enumerate() {
             let left = (deck - at) as u64;
             // The index among the remaining cards.
             let mut card = (hash % left) as u16;
@@ -33,7 +33,7 @@ impl Hand {
             }
             sorted.copy_within(place..at, place + 1);
             sorted[place] = card;
-            hand.cards[at] = card;
+            *dealt = card;
         }
         hand
     }

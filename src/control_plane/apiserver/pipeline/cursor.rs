@@ -70,7 +70,7 @@ fn decode(token: &str) -> Result<(i64, String), String> {
     const VERSION: &str = "(version meta.k8s.io/v1)";
     let illegal = |at: usize| format!(": illegal base64 data at input byte {at}");
     let json = GeneralPurpose::new(&URL_SAFE, LOOSE).decode(token).map_err(|error| match error {
-        DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => illegal(at),
+        DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol { offset: at, .. } => illegal(at),
         DecodeError::InvalidLength(_) | DecodeError::InvalidPadding => illegal(token.len().saturating_sub(1)),
     })?;
     let mut reader = Reader::new(&json);

@@ -69,7 +69,7 @@ impl<R: CertificateSet> CertificateManager<R> {
         scope.supervise("certificates", move || self.clone().run());
     }
 
-    async fn run(self) -> Result<(), std::convert::Infallible> {
+    async fn run(self) -> Result<(), !> {
         let mut failures = 0;
         loop {
             let (now_secs, before) = (Timestamp::from_nanos(self.clock.wall_nanos()).as_secs(), ahead(&self.clock));

@@ -32,7 +32,7 @@ async fn follow(keyring: &Keyring, path: &Path) {
     let mut watch = Watch::of_file(path);
     // The file may have changed while the store was opened.
     let mut seen = keyring.config_text().map(String::into_bytes);
-    for round in 1u32.. {
+    for round in 1..u32::MAX {
         watch.file_changed(path, CHECK_INTERVAL).await;
         let found = std::fs::read(path).ok();
         let is_settled = found == seen || reload(keyring, path).await;

@@ -23,7 +23,6 @@ pub mod shipped;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,7 +168,7 @@ impl Controller {
         self.sync().await
     }
 
-    async fn run(mut self) -> Result<(), Infallible> {
+    async fn run(mut self) -> Result<(), !> {
         let mut watched = None;
         let mut failures = 0;
         let mut resync_at = Duration::ZERO;

@@ -12,7 +12,6 @@ mod round;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +71,7 @@ impl Scale {
 }
 
 impl Autoscaler {
-    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), !> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[&HORIZONTAL_POD_AUTOSCALER]);
         let mut queue = WorkQueue::default();

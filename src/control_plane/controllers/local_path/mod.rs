@@ -18,7 +18,6 @@ pub(crate) mod sources;
 mod volume;
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,7 +137,7 @@ pub fn start(
 }
 
 impl Provisioner {
-    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), !> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[
             &CONFIG_MAP,

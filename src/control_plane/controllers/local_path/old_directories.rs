@@ -5,7 +5,6 @@
 //! half a minute, so the leader keeps looking at a node for as long as the node has old directories.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +91,7 @@ impl Finding {
 }
 
 impl Provisioner {
-    pub(super) async fn settle_old_directories(self: Arc<Self>) -> Result<(), Infallible> {
+    pub(super) async fn settle_old_directories(self: Arc<Self>) -> Result<(), !> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[&NODE, &PERSISTENT_VOLUME]);
         let mut queue = WorkQueue::default();

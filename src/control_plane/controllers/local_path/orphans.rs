@@ -4,7 +4,6 @@
 
 use std::cell::LazyCell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +37,7 @@ struct Findings {
 }
 
 impl Provisioner {
-    pub(super) async fn report_orphans(self: Arc<Self>) -> Result<(), Infallible> {
+    pub(super) async fn report_orphans(self: Arc<Self>) -> Result<(), !> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[&NODE]);
         let mut queue = WorkQueue::default();

@@ -49,7 +49,7 @@ impl PatternData<'_> {
             other => {
                 let (map, key) = other.rsplit_once('.')?;
                 let is_name = key.chars().all(|c| c.is_alphanumeric() || c == '_');
-                return self.entry(map, Some(key).filter(|_| is_name)?);
+                return self.entry(map, is_name.then_some(key)?);
             }
         })
     }

@@ -1,7 +1,6 @@
 //! Runs controllers: one queue each, one reconcile at a time for each key.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
@@ -126,7 +125,7 @@ fn due_at(now: Duration, delay: Duration) -> Duration {
 }
 
 impl Driver {
-    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), !> {
         self.cache.synced().await;
         let mut changes = self.subscribe().without_heartbeats();
         let mut queue = WorkQueue::default();

@@ -30,12 +30,12 @@ impl Replicas {
 pub fn sum<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let mut sum = 0xcbf2_9ce4_8422_2325u64;
     for part in parts {
-        let mut chunks = part.chunks_exact(8);
-        for chunk in chunks.by_ref() {
-            let word = u64::from_le_bytes(chunk.try_into().unwrap_or_default());
+        let (chunks, remainder) = part.as_chunks();
+        for chunk in chunks {
+            let word = u64::from_le_bytes(*chunk);
             sum = (sum ^ word).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
         }
-        for byte in chunks.remainder().iter().chain(&[part.len() as u8]) {
+        for byte in remainder.iter().chain(&[part.len() as u8]) {
             sum = (sum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }

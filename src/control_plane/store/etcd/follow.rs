@@ -88,11 +88,7 @@ impl Follower {
         }
     }
 
-    async fn follow(
-        &mut self,
-        retry: &mut Duration,
-        is_just_read: bool,
-    ) -> Result<std::convert::Infallible, EtcdError> {
+    async fn follow(&mut self, retry: &mut Duration, is_just_read: bool) -> Result<!, EtcdError> {
         // Before the watch: while nobody reads its missed events, they would hold up all answers on the connection.
         if !is_just_read && (self.rolled_back(0).await? || self.has_diverged().await?) {
             return Err(self.etcd.error(EtcdErrorKind::Compacted, "it has another history"));

@@ -64,7 +64,7 @@ fn bind(dir: &Path) -> io::Result<UnixListener> {
 
 async fn serve_connection(stream: UnixStream, service: &dyn Service) {
     let (from_client, to_client) = stream.into_split();
-    let (repaired, repairing) = tokio::io::simplex(REQUEST_BYTES_MAX);
+    let (repairing, repaired) = tokio_util::io::simplex::new(REQUEST_BYTES_MAX);
 
     let serving = async {
         let mut builder = h2::server::Builder::new();

@@ -276,7 +276,7 @@ fY5tDGLGMAoGCCqGSM49BAMCA0cAMEQCIFWTSL7QLSKMd3iUl/n4XF0yE5GgrAV9
         let chain = vec![CertificateDer::from_pem_slice(VERSION_1.as_bytes()).unwrap()];
         let resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
         for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = skiff_security::tls::provider();
             let builder = rustls::ServerConfig::builder_with_provider(provider);
             let config = builder.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
             let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.with_cert_resolver(resolver.clone())));

@@ -138,8 +138,7 @@ impl Server {
             place.identify(Class::Member, peer.source());
         }
 
-        let service =
-            service_fn(|request| self.serve(request, &peer, &credential, place).map(Ok::<_, std::convert::Infallible>));
+        let service = service_fn(|request| self.serve(request, &peer, &credential, place).map(Ok::<_, !>));
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEADERS_LIMIT);
         credential.limit(builder.serve_connection(TokioIo::new(tls), service).with_upgrades()).await;
@@ -407,7 +406,7 @@ fn client_verifier(tls: &ServingTls) -> Result<Arc<ChainVerifier>, ServeError> {
 }
 
 fn tls_config(tls: &ServingTls, verifier: Arc<ChainVerifier>) -> Result<rustls::ServerConfig, ServeError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = skiff_security::tls::provider();
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)

@@ -2,7 +2,6 @@
 //! which of them the node cannot hold.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +49,7 @@ async fn follow(
     wanted: watch::Sender<BTreeSet<IpAddr>>,
     peers: watch::Sender<Peers>,
     mut is_removed: watch::Receiver<bool>,
-) -> Result<(), Infallible> {
+) -> Result<(), !> {
     let mut changes = cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &NODE]);
     cache.synced().await;
     let mut was_offline = false;

@@ -5,14 +5,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
+use rtnetlink::AddressMessageBuilder;
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
+    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope,
 };
 
 use super::survey::AddressState;
-use super::{Links, NetlinkError};
+use super::{Links, NetlinkError, dump};
 
 /// An address of this machine that other machines can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,18 +58,14 @@ impl Links {
 
     /// Adds or renews a floating address.
     pub(crate) async fn lease_address(&self, link: u32, ip: IpAddr, lifetime: Duration) -> Result<(), NetlinkError> {
-        let mut times = CacheInfo::default();
-        times.ifa_valid = lifetime.as_secs() as u32;
-        let mut request = self.0.address().add(link, ip, IpNet::from(ip).prefix_len()).replace();
-        let message = request.message_mut();
-        message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
-        message.attributes.push(AddressAttribute::CacheInfo(times));
+        let address = AddressMessageBuilder::<IpAddr>::new().ifindex(link).address(ip, IpNet::from(ip).prefix_len());
+        let mut message = address.lifetimes(0, lifetime.as_secs() as u32).build();
         if ip.is_ipv6() {
             // The election has probed. A route to the address would outlast its removal.
-            message.header.flags |= AddressHeaderFlags::Nodad;
-            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+            message.header.flags |= AddressHeaderFlags::NoDad;
+            message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute));
         }
-        request.execute().await.map_err(NetlinkError::change(format!("add address {ip}")))
+        self.0.address().replace(message).execute().await.map_err(NetlinkError::change(format!("add address {ip}")))
     }
 
     /// Removes `ip` if the link has it as a floating address.
@@ -119,6 +115,6 @@ impl Links {
     }
 
     pub(super) async fn address_messages(&self) -> Result<Vec<AddressMessage>, NetlinkError> {
-        self.0.address().get().execute().try_collect().await.map_err(NetlinkError::change("list addresses"))
+        dump("list addresses", || self.0.address().dump().execute(), Some).await
     }
 }

@@ -14,9 +14,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 
-use futures_util::TryStreamExt;
+use futures_util::{Stream, TryStreamExt};
 use ipnet::IpNet;
-use rtnetlink::packet_route::address::AddressHeaderFlags;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteProtocol};
 use rtnetlink::{Handle, LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, RouteMessageBuilder};
@@ -28,6 +28,8 @@ pub use self::vxlan::Vxlan;
 use super::cni::config::gateway;
 use super::kernel::{self, KernelError};
 
+const DUMP_ATTEMPTS_MAX: u32 = 20;
+
 /// A failed netlink operation.
 #[derive(Debug, thiserror::Error)]
 pub enum NetlinkError {
@@ -37,7 +39,7 @@ pub enum NetlinkError {
     Change {
         what: String,
         #[source]
-        source: rtnetlink::Error,
+        source: Box<rtnetlink::Error>,
     },
     #[error("there is no link {0}")]
     NoLink(String),
@@ -50,15 +52,14 @@ pub enum NetlinkError {
 impl NetlinkError {
     fn change(what: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> Self {
         let what = what.into();
-        move |source| Self::Change { what, source }
+        move |source| Self::Change { what, source: source.into() }
     }
 
     /// The errno, if the kernel returned one.
     pub fn errno(&self) -> Option<i32> {
-        match self {
-            Self::Change { source: rtnetlink::Error::NetlinkError(message), .. } => Some(-message.raw_code()),
-            _ => None,
-        }
+        let Self::Change { source, .. } = self else { return None };
+        let rtnetlink::Error::NetlinkError(message) = &**source else { return None };
+        message.to_io().raw_os_error()
     }
 }
 
@@ -71,7 +72,7 @@ where
     let (connection, handle, _) = rtnetlink::new_connection().map_err(NetlinkError::Open)?;
     tokio::select! {
         done = work(Links(handle)) => done,
-        () = connection => Err(NetlinkError::Open(std::io::ErrorKind::BrokenPipe.into()).into()),
+        _ = connection => Err(NetlinkError::Open(std::io::ErrorKind::BrokenPipe.into()).into()),
     }
 }
 
@@ -112,9 +113,13 @@ impl Links {
     }
 
     async fn link(&self, name: &str) -> Result<Option<LinkMessage>, NetlinkError> {
-        match self.0.link().get().match_name(name.to_owned()).execute().try_next().await {
+        match self.0.link().dump().match_name(name.to_owned()).execute().try_next().await {
             Ok(link) => Ok(link),
-            Err(rtnetlink::Error::NetlinkError(message)) if message.raw_code() == -nix::libc::ENODEV => Ok(None),
+            Err(rtnetlink::Error::NetlinkError(message))
+                if message.to_io().raw_os_error() == Some(nix::libc::ENODEV) =>
+            {
+                Ok(None)
+            }
             Err(source) => Err(NetlinkError::change(format!("look up link {name}"))(source)),
         }
     }
@@ -126,7 +131,7 @@ impl Links {
     /// Ensures that a bridge is up with this MTU. Returns its index.
     pub(crate) async fn ensure_bridge(&self, name: &str, mtu: u32) -> Result<u32, NetlinkError> {
         if let Some(link) = self.link(name).await? {
-            let change = LinkUnspec::new_with_index(link.header.index).up();
+            let change = LinkUnspec::new_with_ifindex(link.header.index).up();
             let has_mtu = link.attributes.contains(&LinkAttribute::Mtu(mtu));
             let change = if has_mtu { change } else { change.mtu(mtu) };
             self.set(change.build(), || format!("bring up bridge {name}")).await?;
@@ -146,8 +151,8 @@ impl Links {
     pub async fn configure_bridge(&self, index: u32, name: &str) -> Result<(), NetlinkError> {
         kernel::ignore_router_advertisements(name)?;
 
-        let failed = |source| NetlinkError::Change { what: format!("configure bridge {name}"), source };
-        let link = self.0.link().get().match_index(index).execute().try_next().await.map_err(failed)?;
+        let failed = |source| NetlinkError::change(format!("configure bridge {name}"))(source);
+        let link = self.0.link().dump().match_ifindex(index).execute().try_next().await.map_err(failed)?;
         let attributes = link.map(|link| link.attributes).unwrap_or_default();
         let address = attributes.into_iter().find_map(|attribute| match attribute {
             LinkAttribute::Address(address) => Some(address),
@@ -156,7 +161,7 @@ impl Links {
         let address = address.ok_or_else(|| NetlinkError::NoLink(name.into()))?;
         // Set per bridge, because the global setting may be disabled for virtual machines.
         let settings =
-            LinkBridge::new(name).index(index).address(address).nf_call_iptables(true).nf_call_ip6tables(true);
+            LinkBridge::new(name).ifindex(index).address(address).nf_call_iptables(true).nf_call_ip6tables(true);
         let mut message = settings.build();
         // An index with a name is a rename, which kernels before 6.2 refuse while the link is up.
         message.attributes.retain(|attribute| !matches!(attribute, LinkAttribute::IfName(_)));
@@ -181,17 +186,17 @@ impl Links {
         let index = self.must_have(host).await?;
         let moved = LinkUnspec::new_with_name(peer).mtu(mtu).setns_by_fd(namespace.as_raw_fd()).build();
         self.set(moved, || format!("move link {peer} into the pod")).await?;
-        let attached = LinkUnspec::new_with_index(index).controller(bridge).up().build();
+        let attached = LinkUnspec::new_with_ifindex(index).controller(bridge).up().build();
         self.set(attached, || format!("attach link {host} to the bridge")).await?;
         // The kernel accepts port settings only in this message type.
         let hairpin = self.0.link().set_port(LinkBridgePort::new(index).hairpin(true).build()).execute().await;
-        hairpin.map_err(|source| NetlinkError::Change { what: format!("let link {host} hairpin"), source })
+        hairpin.map_err(NetlinkError::change(format!("let link {host} hairpin")))
     }
 
     /// Renames the link `from`, and adds the addresses and a default route through each network's gateway.
     pub async fn configure(&self, from: &str, name: &str, addresses: &[IpNet]) -> Result<(), NetlinkError> {
         let index = self.must_have(from).await?;
-        let mut renamed = LinkUnspec::new_with_index(index).name(name.to_owned()).up();
+        let mut renamed = LinkUnspec::new_with_ifindex(index).name(name.to_owned()).up();
         // The node and the other pods keep their neighbour entries for an address that a new sandbox takes over.
         if let Some(address) = addresses.iter().min() {
             renamed = renamed.address(Mac::derived_from(&address.addr().to_string()).0.to_vec());
@@ -216,18 +221,18 @@ impl Links {
 
     /// Adds an address without duplicate address detection.
     pub(crate) async fn add_address(&self, link: u32, address: IpNet) -> Result<(), NetlinkError> {
-        let mut request = self.0.address().add(link, address.addr(), address.prefix_len());
+        let mut request = self.0.address().add_ip(link, address.addr(), address.prefix_len());
         if address.addr().is_ipv6() {
-            request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
+            request.message_mut().header.flags |= AddressHeaderFlags::NoDad;
         }
         allow_existing(request.execute().await, || format!("add address {address}"))
     }
 
     /// Removes an address if the link has it.
     pub(crate) async fn remove_address(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
-        let wanted = self.0.address().get().set_link_index_filter(link).set_address_filter(ip);
-        let found = std::pin::pin!(wanted.execute()).try_next().await;
-        let Some(message) = found.map_err(NetlinkError::change(format!("look up address {ip}")))? else {
+        let has_ip = |attribute: &_| matches!(attribute, AddressAttribute::Address(it) | AddressAttribute::Local(it) if *it == ip);
+        let mut all = self.address_messages().await?.into_iter();
+        let Some(message) = all.find(|it| it.header.index == link && it.attributes.iter().any(has_ip)) else {
             return Ok(());
         };
         let removed = self.0.address().del(message).execute().await;
@@ -236,7 +241,7 @@ impl Links {
 
     /// The link's MTU.
     pub async fn mtu(&self, link: u32) -> Result<Option<u32>, NetlinkError> {
-        let found = self.0.link().get().match_index(link).execute().try_next().await;
+        let found = self.0.link().dump().match_ifindex(link).execute().try_next().await;
         let link = found.map_err(NetlinkError::change(format!("look up link {link}")))?;
         Ok(link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
             LinkAttribute::Mtu(mtu) => Some(mtu),
@@ -254,32 +259,48 @@ impl Links {
     }
 
     pub(crate) async fn up(&self, link: u32, name: &str) -> Result<(), NetlinkError> {
-        self.set(LinkUnspec::new_with_index(link).up().build(), || format!("bring up link {name}")).await
+        self.set(LinkUnspec::new_with_ifindex(link).up().build(), || format!("bring up link {name}")).await
     }
 
     /// Whether the bridge exists and has a port.
     pub(crate) async fn has_ports(&self, bridge: &str) -> Result<bool, NetlinkError> {
         let Some(index) = self.index(bridge).await? else { return Ok(false) };
-        let links: Vec<LinkMessage> =
-            self.0.link().get().execute().try_collect().await.map_err(NetlinkError::change("list links"))?;
-        Ok(links.iter().any(|link| link.attributes.contains(&LinkAttribute::Controller(index))))
+        let port = |link: LinkMessage| link.attributes.contains(&LinkAttribute::Controller(index)).then_some(());
+        Ok(!dump("list links", || self.0.link().dump().execute(), port).await?.is_empty())
     }
 
     /// Deletes a link if it exists.
     pub async fn remove(&self, name: &str) -> Result<(), NetlinkError> {
         let Some(index) = self.index(name).await? else { return Ok(()) };
-        let removed = self.0.link().del(index).execute().await;
-        removed.map_err(|source| NetlinkError::Change { what: format!("remove link {name}"), source })
+        let removed = self.0.link().del_ifindex(index).execute().await;
+        removed.map_err(NetlinkError::change(format!("remove link {name}")))
     }
 
     async fn set(&self, message: LinkMessage, what: impl FnOnce() -> String) -> Result<(), NetlinkError> {
-        self.0.link().set(message).execute().await.map_err(|source| NetlinkError::Change { what: what(), source })
+        self.0.link().set(message).execute().await.map_err(|source| NetlinkError::change(what())(source))
+    }
+}
+
+/// Returns what `pick` takes from a listing. One that a change has interrupted may lack entries, and so is repeated.
+async fn dump<M, T, S: Stream<Item = Result<M, rtnetlink::Error>>>(
+    what: &str,
+    request: impl Fn() -> S,
+    pick: impl Fn(M) -> Option<T>,
+) -> Result<Vec<T>, NetlinkError> {
+    let mut attempts = 1;
+    loop {
+        match request().try_filter_map(|message| std::future::ready(Ok(pick(message)))).try_collect().await {
+            Err(rtnetlink::Error::IncompleteDump) if attempts < DUMP_ATTEMPTS_MAX => attempts += 1,
+            listed => return listed.map_err(NetlinkError::change(what)),
+        }
     }
 }
 
 fn allow_existing(done: Result<(), rtnetlink::Error>, what: impl FnOnce() -> String) -> Result<(), NetlinkError> {
     match done {
-        Err(rtnetlink::Error::NetlinkError(message)) if message.raw_code() == -nix::libc::EEXIST => Ok(()),
-        done => done.map_err(|source| NetlinkError::Change { what: what(), source }),
+        Err(rtnetlink::Error::NetlinkError(message)) if message.to_io().raw_os_error() == Some(nix::libc::EEXIST) => {
+            Ok(())
+        }
+        done => done.map_err(|source| NetlinkError::change(what())(source)),
     }
 }

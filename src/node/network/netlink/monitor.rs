@@ -36,7 +36,7 @@ async fn follow(count: watch::Sender<u64>) -> Result<(), NetlinkError> {
     // Changes before the subscription were missed.
     count.send_modify(|count| *count += 1);
     let telling = async {
-        while let Some((message, _)) = messages.next().await {
+        while let Some(Ok((message, _))) = messages.next().await {
             let has_lost_events = matches!(message.payload, NetlinkPayload::Overrun(_));
             if has_lost_events || matches!(&message.payload, NetlinkPayload::InnerMessage(it) if is_relevant(it)) {
                 tokio::time::sleep(DEBOUNCE).await;
@@ -47,7 +47,7 @@ async fn follow(count: watch::Sender<u64>) -> Result<(), NetlinkError> {
     };
     tokio::select! {
         () = telling => (),
-        () = connection => (),
+        _ = connection => (),
     }
     Err(NetlinkError::Open(std::io::ErrorKind::BrokenPipe.into()))
 }

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
-use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
@@ -13,8 +11,9 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
+use rtnetlink::{NeighbourMessageBuilder, RouteMessageBuilder};
 
-use super::{Links, Mac, NetlinkError};
+use super::{Links, Mac, NetlinkError, dump};
 
 /// Marks skiff's routes in the kernel's table: `ip route show proto 83`.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(83);
@@ -40,28 +39,32 @@ pub struct KnownRoute {
 impl Links {
     /// Every unicast route of the main table.
     pub async fn routes(&self) -> Result<Vec<KnownRoute>, NetlinkError> {
-        let mut known = Vec::new();
+        self.pick_routes(|message| read(&message)).await
+    }
+
+    pub(super) async fn pick_routes<T>(
+        &self,
+        pick: impl Fn(RouteMessage) -> Option<T>,
+    ) -> Result<Vec<T>, NetlinkError> {
+        let mut picked = Vec::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut all = RouteMessage::default();
-            all.header.address_family = family;
-            let mut found = std::pin::pin!(self.0.route().get(all).execute());
-            while let Some(message) = found.try_next().await.map_err(NetlinkError::change("list routes"))? {
-                known.extend(read(&message));
-            }
+            picked.extend(dump("list routes", || self.0.route().dump().match_family(family).execute(), &pick).await?);
         }
-        Ok(known)
+        Ok(picked)
     }
 
     /// Adds the route, or changes the one to the same network.
     pub(crate) async fn replace_route(&self, route: &Route) -> Result<(), NetlinkError> {
-        let added = self.0.route().add(message(route)).replace().execute().await;
+        let added = self.0.route().replace(message(route)).execute().await;
         added.map_err(NetlinkError::change(format!("add a route to {}", route.to)))
     }
 
     /// Deletes a route if it exists.
     pub async fn remove_route(&self, route: &Route) -> Result<(), NetlinkError> {
         match self.0.route().del(message(route)).execute().await {
-            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ESRCH => Ok(()),
+            Err(rtnetlink::Error::NetlinkError(error)) if error.to_io().raw_os_error() == Some(nix::libc::ESRCH) => {
+                Ok(())
+            }
             removed => removed.map_err(NetlinkError::change(format!("remove the route to {}", route.to))),
         }
     }
@@ -82,12 +85,7 @@ impl Links {
     }
 
     async fn entries(&self, link: u32, family: AddressFamily) -> Result<Vec<(Mac, IpAddr)>, NetlinkError> {
-        let mut known = Vec::new();
-        let mut found = std::pin::pin!(self.0.neighbours().get().set_address_family(family).execute());
-        while let Some(entry) = found.try_next().await.map_err(NetlinkError::change("list neighbours"))? {
-            if entry.header.ifindex != link || entry.header.state != NeighbourState::Permanent {
-                continue;
-            }
+        let permanent = |entry: NeighbourMessage| {
             let (mut mac, mut ip) = (None, None);
             for attribute in &entry.attributes {
                 match attribute {
@@ -96,39 +94,38 @@ impl Links {
                     _ => (),
                 }
             }
-            known.extend(mac.zip(ip));
-        }
-        Ok(known)
+            mac.zip(ip).filter(|_| entry.header.ifindex == link && entry.header.state == NeighbourState::Permanent)
+        };
+        dump("list neighbours", || self.0.neighbour().dump().match_family(family).execute(), permanent).await
     }
 
     /// Sets a permanent neighbour entry.
     pub(crate) async fn replace_neighbour(&self, link: u32, ip: IpAddr, mac: Mac) -> Result<(), NetlinkError> {
-        let entry = self.0.neighbours().add(link, ip).link_layer_address(&mac.0).replace();
-        entry.execute().await.map_err(NetlinkError::change(format!("add a neighbour entry for {ip}")))
+        let entry = NeighbourMessageBuilder::new().ifindex(link).destination(ip).link_layer_address(&mac.0);
+        let added = self.0.neighbour().replace(entry.build()).execute().await;
+        added.map_err(NetlinkError::change(format!("add a neighbour entry for {ip}")))
     }
 
     pub(crate) async fn remove_neighbour(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
-        let family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-        let entry = neighbour(link, family, NeighbourAttribute::Destination(ip.into()));
+        let entry = NeighbourMessageBuilder::new().ifindex(link).destination(ip).build();
         self.remove_entry(entry, || format!("remove the neighbour entry for {ip}")).await
     }
 
     /// Sets the forwarding entry of `mac` on a VXLAN link.
     pub(crate) async fn replace_remote(&self, link: u32, mac: Mac, machine: IpAddr) -> Result<(), NetlinkError> {
-        let entry = self.0.neighbours().add_bridge(link, &mac.0).destination(machine);
-        let entry = entry.flags(NeighbourFlags::Own).replace();
-        entry.execute().await.map_err(NetlinkError::change(format!("add a forwarding entry to {machine}")))
+        let added = self.0.neighbour().replace(forwarding(link, mac).destination(machine).build()).execute().await;
+        added.map_err(NetlinkError::change(format!("add a forwarding entry to {machine}")))
     }
 
     pub(crate) async fn remove_remote(&self, link: u32, mac: Mac) -> Result<(), NetlinkError> {
-        let mut entry = neighbour(link, AddressFamily::Bridge, NeighbourAttribute::LinkLayerAddress(mac.0.to_vec()));
-        entry.header.flags = NeighbourFlags::Own;
-        self.remove_entry(entry, || format!("remove the forwarding entry for {mac}")).await
+        self.remove_entry(forwarding(link, mac).build(), || format!("remove the forwarding entry for {mac}")).await
     }
 
     async fn remove_entry(&self, entry: NeighbourMessage, what: impl FnOnce() -> String) -> Result<(), NetlinkError> {
-        match self.0.neighbours().del(entry).execute().await {
-            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ENOENT => Ok(()),
+        match self.0.neighbour().del(entry).execute().await {
+            Err(rtnetlink::Error::NetlinkError(error)) if error.to_io().raw_os_error() == Some(nix::libc::ENOENT) => {
+                Ok(())
+            }
             removed => removed.map_err(NetlinkError::change(what())),
         }
     }
@@ -147,14 +144,9 @@ fn read_address(address: &NeighbourAddress) -> Option<IpAddr> {
     }
 }
 
-fn neighbour(link: u32, family: AddressFamily, key: NeighbourAttribute) -> NeighbourMessage {
-    let mut entry = NeighbourMessage::default();
-    entry.header.family = family;
-    entry.header.ifindex = link;
-    entry.header.state = NeighbourState::Permanent;
-    entry.header.kind = RouteType::Unspec;
-    entry.attributes.push(key);
-    entry
+fn forwarding(link: u32, mac: Mac) -> NeighbourMessageBuilder {
+    let entry = NeighbourMessageBuilder::new().ifindex(link).family(AddressFamily::Bridge);
+    entry.link_layer_address(&mac.0).flags(NeighbourFlags::Own)
 }
 
 pub(super) fn message(route: &Route) -> RouteMessage {
@@ -175,7 +167,7 @@ pub(super) fn message(route: &Route) -> RouteMessage {
         message.attributes.push(RouteAttribute::Oif(link));
         if route.via.is_some() {
             // The next hop's address belongs to no network of the link.
-            message.header.flags |= rtnetlink::packet_route::route::RouteFlags::Onlink;
+            message.header.flags |= rtnetlink::packet_route::route::RouteFlags::OnLink;
         }
     }
     message

@@ -1,12 +1,8 @@
 //! Limits the rate of a link with token bucket filters.
 
-use futures_util::StreamExt;
-use rtnetlink::LinkIfb;
-use rtnetlink::packet_core::{
-    DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
-};
-use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::tc::{TcAttribute, TcHandle, TcMessage, TcOption};
+use rtnetlink::packet_core::DefaultNla;
+use rtnetlink::packet_route::tc::{TcAttribute, TcOption};
+use rtnetlink::{LinkIfb, TcMessageBuilder};
 
 use super::{Links, NetlinkError, allow_existing};
 
@@ -27,25 +23,10 @@ const OFFLOAD_BYTES: u32 = 64 << 10;
 impl Links {
     /// Limits what the link sends.
     pub(crate) async fn limit_sending(&self, name: &str, bits_per_second: u64) -> Result<(), NetlinkError> {
-        let mut filter = TcMessage::with_index(self.must_have(name).await? as i32);
-        filter.header.parent = TcHandle::ROOT;
-        filter.attributes.push(TcAttribute::Kind("tbf".into()));
-        filter.attributes.push(TcAttribute::Options(token_bucket(bits_per_second)));
-        let mut request = NetlinkMessage::from(RouteNetlinkMessage::NewQueueDiscipline(filter));
-        request.header.flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
-
         let what = format!("limit the bandwidth of link {name}, which needs the kernel module sch_tbf");
-        let mut handle = self.0.clone();
-        let mut answers = std::pin::pin!(handle.request(request).map_err(NetlinkError::change(what.clone()))?);
-        while let Some(answer) = answers.next().await {
-            // Without a code, it is the acknowledgement.
-            if let NetlinkPayload::Error(error) = answer.payload
-                && error.raw_code() != 0
-            {
-                return Err(NetlinkError::Change { what, source: rtnetlink::Error::NetlinkError(error) });
-            }
-        }
-        Ok(())
+        let filter = self.traffic_control(name).await?.root().append_attribute(TcAttribute::Kind("tbf".into()));
+        let filter = filter.append_attribute(TcAttribute::Options(token_bucket(bits_per_second)));
+        self.0.qdisc().replace(filter.build()).execute().await.map_err(NetlinkError::change(what))
     }
 
     /// Limits what the link receives. Only sending has a queue, so the packets pass through a new IFB link, `through`.
@@ -60,15 +41,18 @@ impl Links {
         allow_existing(made, || format!("make link {through}, which needs the kernel module ifb"))?;
         self.limit_sending(through, bits_per_second).await?;
 
-        let index = self.must_have(name).await? as i32;
         let target = self.must_have(through).await?;
         let what = format!("redirect link {name}, which needs the kernel modules sch_ingress, cls_u32 and act_mirred");
-        let added = self.0.qdisc().add(index).ingress().execute().await;
+        let added = self.0.qdisc().add(self.traffic_control(name).await?.ingress_qdisc().build()).execute().await;
         allow_existing(added, || what.clone())?;
 
-        let filter = self.0.traffic_filter(index).add().parent(INGRESS).protocol(ETH_P_ALL.to_be());
-        let filter = filter.redirect(target).map_err(NetlinkError::change(what.clone()))?;
-        filter.execute().await.map_err(NetlinkError::change(what))
+        let filter = self.traffic_control(name).await?.parent(INGRESS).protocol(ETH_P_ALL).redirect(target);
+        self.0.traffic_filter().add(filter.build()).execute().await.map_err(NetlinkError::change(what))
+    }
+
+    async fn traffic_control(&self, name: &str) -> Result<TcMessageBuilder, NetlinkError> {
+        let message = TcMessageBuilder::with_dev(self.must_have(name).await?);
+        message.map_err(NetlinkError::change(format!("shape link {name}")))
     }
 }
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use nix::net::if_::{InterfaceFlags, if_indextoname};
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
-use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType};
+use rtnetlink::packet_route::route::{
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteNextHopAttribute, RouteType,
+};
 
 use super::{Links, NetlinkError, OwnAddress, here, on_thread, with_netlink};
 
@@ -77,7 +78,7 @@ impl Survey {
 impl AddressState {
     pub(super) fn of(message: &AddressMessage) -> Self {
         let has = |flag: AddressHeaderFlags| message.header.flags.contains(flag);
-        if has(AddressHeaderFlags::Dadfailed) {
+        if has(AddressHeaderFlags::DadFailed) {
             Self::Duplicate
         } else if message.header.family == AddressFamily::Inet6 && has(AddressHeaderFlags::Secondary) {
             // IFA_F_TEMPORARY is the same bit.
@@ -97,15 +98,8 @@ async fn read(links: Links) -> Result<Survey, NetlinkError> {
     let flags = interface_flags().map_err(|errno| NetlinkError::Open(errno.into()))?;
     let addresses = messages.iter().filter_map(|message| local_address(message, &flags)).collect();
 
-    let mut default_routes = Vec::new();
-    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-        let mut all = RouteMessage::default();
-        all.header.address_family = family;
-        let mut found = std::pin::pin!(links.0.route().get(all).execute());
-        while let Some(message) = found.try_next().await.map_err(NetlinkError::change("list routes"))? {
-            default_routes.extend(default_routes_in(&message));
-        }
-    }
+    let of_message = |message| Some(default_routes_in(&message)).filter(|routes| !routes.is_empty());
+    let default_routes = links.pick_routes(of_message).await?.into_iter().flatten().collect();
     Ok(Survey { addresses, default_routes })
 }
 
@@ -153,8 +147,13 @@ fn default_routes_in(message: &RouteMessage) -> Vec<DefaultRoute> {
     let (mut hops, mut preferred_source, mut metric) = (Vec::new(), None, 0);
     for attribute in &message.attributes {
         match attribute {
-            RouteAttribute::Oif(link) => hops.push((*link, &message.attributes)),
-            RouteAttribute::MultiPath(all) => hops.extend(all.iter().map(|hop| (hop.interface_index, &hop.attributes))),
+            RouteAttribute::Oif(link) => {
+                hops.extend(message.attributes.iter().find_map(gateway_of).map(|via| (*link, via)))
+            }
+            RouteAttribute::MultiPath(all) => hops.extend(
+                all.iter()
+                    .filter_map(|hop| Some((hop.interface_index, hop.attributes.iter().find_map(gateway_of_hop)?))),
+            ),
             RouteAttribute::PrefSource(address) => preferred_source = ip_of(address),
             RouteAttribute::Priority(priority) => metric = *priority,
             _ => (),
@@ -162,15 +161,24 @@ fn default_routes_in(message: &RouteMessage) -> Vec<DefaultRoute> {
     }
 
     let is_ipv4 = header.address_family == AddressFamily::Inet;
-    let routes = hops.into_iter().filter_map(|(link, attributes)| {
-        let gateway = attributes.iter().find_map(|attribute| match attribute {
-            RouteAttribute::Gateway(address) => Some(ip_of(address)),
-            RouteAttribute::Via(_) => Some(None),
-            _ => None,
-        })?;
-        Some(DefaultRoute { is_ipv4, link, gateway, preferred_source, metric })
-    });
-    routes.collect()
+    hops.into_iter().map(|(link, gateway)| DefaultRoute { is_ipv4, link, gateway, preferred_source, metric }).collect()
+}
+
+/// A gateway of the other IP family has no address here.
+fn gateway_of(attribute: &RouteAttribute) -> Option<Option<IpAddr>> {
+    match attribute {
+        RouteAttribute::Gateway(address) => Some(ip_of(address)),
+        RouteAttribute::Via(_) => Some(None),
+        _ => None,
+    }
+}
+
+fn gateway_of_hop(attribute: &RouteNextHopAttribute) -> Option<Option<IpAddr>> {
+    match attribute {
+        RouteNextHopAttribute::Gateway(address) => Some(ip_of(address)),
+        RouteNextHopAttribute::Via(_) => Some(None),
+        _ => None,
+    }
 }
 
 fn ip_of(address: &RouteAddress) -> Option<IpAddr> {

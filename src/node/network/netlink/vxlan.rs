@@ -53,7 +53,7 @@ impl Links {
         if has(&mac) && has(&LinkAttribute::Mtu(wanted.mtu)) && is_up {
             return Ok(());
         }
-        let mut change = LinkUnspec::new_with_index(link.header.index).mtu(wanted.mtu).up();
+        let mut change = LinkUnspec::new_with_ifindex(link.header.index).mtu(wanted.mtu).up();
         if !has(&mac) {
             change = change.address(wanted.mac.0.to_vec());
         }

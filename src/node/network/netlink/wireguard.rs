@@ -11,6 +11,9 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ipnet::IpNet;
+use netlink_packet_core::{
+    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload, ParseableParametrized,
+};
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
 use netlink_packet_generic::{GenlFamily, GenlHeader, GenlMessage};
@@ -18,12 +21,9 @@ use netlink_packet_wireguard::{
     WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute, WireguardCmd,
     WireguardMessage, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags,
 };
-use rtnetlink::packet_core::{
-    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload, ParseableParametrized,
-};
+use nix::libc::NETLINK_GENERIC;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags};
 use rtnetlink::sys::Socket;
-use rtnetlink::sys::protocols::NETLINK_GENERIC;
 use rtnetlink::{LinkUnspec, LinkWireguard};
 
 use super::{Links, NetlinkError};
@@ -67,7 +67,7 @@ impl Links {
         let link = self.link(name).await?.ok_or_else(|| NetlinkError::NoLink(name.into()))?;
         let index = link.header.index;
         if !link.attributes.contains(&LinkAttribute::Mtu(mtu)) || !link.header.flags.contains(LinkFlags::Up) {
-            let change = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
+            let change = LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build();
             self.set(change, || format!("change WireGuard link {name}")).await?;
         }
         let alias = link.attributes.into_iter().find_map(|attribute| match attribute {
@@ -79,7 +79,7 @@ impl Links {
 
     /// Sets the link's alias.
     pub(crate) async fn set_alias(&self, link: u32, alias: &str) -> Result<(), NetlinkError> {
-        self.set(LinkUnspec::new_with_index(link).alias(alias).build(), || format!("note {alias:?} on a link")).await
+        self.set(LinkUnspec::new_with_ifindex(link).alias(alias).build(), || format!("note {alias:?} on a link")).await
     }
 }
 
@@ -113,7 +113,7 @@ pub struct Wireguard {
 impl Wireguard {
     /// Fails with `NotFound` if the kernel has none, or no link of this kind yet.
     pub fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_GENERIC)?;
+        let socket = Socket::new(NETLINK_GENERIC)?;
         socket.bind_auto()?;
         let mut this = Self { socket, family: 0 };
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().to_owned());

@@ -5,7 +5,6 @@
 //! endpoints here and the rules are current, 503 if not.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -148,7 +147,7 @@ async fn accept(scope: &Scope, port: u16, answer: &Answer, report: Option<&Repor
         let answer = answer.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let answer = answer(request.uri().path());
-            async move { Ok::<_, Infallible>(answer) }
+            async move { Ok::<_, !>(answer) }
         });
 
         #[expect(clippy::disallowed_methods, reason = "one request")]

@@ -81,9 +81,9 @@ impl Payload {
 
     /// Reads the whole archive.
     pub fn verify(&self) -> Result<(), PayloadError> {
-        let mut hasher = Sha256::new();
+        let mut hasher = digest_io::IoWrapper(Sha256::new());
         io::copy(&mut self.archive()?, &mut hasher)?;
-        if hex(&hasher.finalize()) == self.digest { Ok(()) } else { Err(PayloadError::Damaged) }
+        if hex(&hasher.0.finalize()) == self.digest { Ok(()) } else { Err(PayloadError::Damaged) }
     }
 
     pub(super) fn archive(&self) -> io::Result<impl Read> {

@@ -167,7 +167,7 @@ impl Peer {
         // Driven along with the response, which reports its errors, so that it ends when the stream is dropped.
         let mut connection = Box::pin(async move {
             let _ = connection.await;
-            std::future::pending::<std::convert::Infallible>().await
+            std::future::pending::<!>().await
         });
         let response = tokio::select! {
             response = sender.send_request(request) => response.map_err(ImageError::of)?,

@@ -213,7 +213,7 @@ fn content_of(output: &str, head: &[u8]) -> Content {
 
 /// Whether one of the four entries starts behind sector 0. One that starts there is the file system itself.
 fn has_dos_partition(head: &[u8]) -> bool {
-    head.get(DOS_TABLE).is_none_or(|table| table.chunks_exact(16).any(|entry| entry[8..12] != [0; 4]))
+    head.get(DOS_TABLE).is_none_or(|table| table.as_chunks::<16>().0.iter().any(|entry| entry[8..12] != [0; 4]))
 }
 
 fn format(programs: &MountLock, device: &Path, kind: &str) -> Result<(), ToolError> {

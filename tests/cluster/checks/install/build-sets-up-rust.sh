@@ -27,7 +27,7 @@ build() {
 
 lab hosts $L 1
 mkdir -p "$clone/tools" $D/path $D/cgroup
-cp "$sources"/{install.sh,Cargo.toml} "$clone"; cp -r "$sources/tools/build" "$clone/tools"
+cp "$sources"/{install.sh,Cargo.toml} "$clone"; cp -R "$sources/tools/build" "$clone/tools"
 echo 'echo "$(id -un), $CARGO_BUILD_JOBS jobs, $(command -v rustc)"' >"$clone/build.sh"
 # These hide a Rust of the distribution, and give the machine eight cores.
 for program in cargo rustc; do ln -s /bin/false $D/path/$program; done

@@ -1,6 +1,5 @@
 //! A gRPC server on a Unix socket, for plugins.
 
-use std::convert::Infallible;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -58,7 +57,7 @@ pub fn following<T: Send + Sync + 'static>(
 async fn respond(
     answer: impl Fn(&str, &[u8]) -> Reply,
     request: Request<Incoming>,
-) -> Result<Response<impl Body<Data = Bytes, Error = Infallible>>, Infallible> {
+) -> Result<Response<impl Body<Data = Bytes, Error = !>>, !> {
     let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
     let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let (messages, (code, text)) = match answer(&method, body.get(5..).unwrap_or_default()) {

@@ -85,7 +85,10 @@ async fn within_budget<T: Send + 'static>(
     record: &RequestRecord,
     work: impl Fn(&mut Budget) -> T + Send + 'static,
 ) -> Result<T, StatusCode> {
-    let attempt = move |mut budget: Budget| Some(work(&mut budget)).filter(|_| !budget.is_exceeded());
+    let attempt = move |mut budget: Budget| {
+        let done = work(&mut budget);
+        (!budget.is_exceeded()).then_some(done)
+    };
     if let Some(result) = attempt(Budget::SHARED_THREAD) {
         return Ok(result);
     }

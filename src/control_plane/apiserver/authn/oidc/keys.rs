@@ -2,11 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::DecodingKey;
 use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{DecodingKey, Validation};
 
 use skiff_object::tree::{Tree, TreePath, from_tree};
-use skiff_security::tls;
+use skiff_security::{jwt, tls};
 
 /// Further keys of an issuer are ignored.
 const KEYS_MAX: usize = 100;
@@ -71,14 +71,7 @@ impl Key {
     /// The claims of `token`, if this key has signed it.
     fn open(&self, token: &str, algorithm: Algorithm) -> Option<Tree> {
         match (self, algorithm) {
-            (Self::Common(key), Algorithm::Common(algorithm)) => {
-                let mut validation = Validation::new(algorithm);
-                // The library would read the system clock. Times and audiences are checked in `check`.
-                validation.validate_exp = false;
-                validation.validate_aud = false;
-                validation.required_spec_claims.clear();
-                jsonwebtoken::decode::<Tree>(token, key, &validation).ok().map(|decoded| decoded.claims)
-            }
+            (Self::Common(key), Algorithm::Common(algorithm)) => jwt::decode(token, key, algorithm).ok(),
             (Self::P521(point), Algorithm::Es512) => {
                 let (signed, signature) = token.rsplit_once('.')?;
                 let is_signed = tls::is_es512_signature(point, signed.as_bytes(), &BASE64.decode(signature).ok()?);

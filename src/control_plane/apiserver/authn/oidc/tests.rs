@@ -37,7 +37,7 @@ impl Signer {
 
     fn sign(&self, claims: &Tree) -> String {
         let header = Header { kid: Some(self.id.clone()), ..Header::new(Algorithm::ES256) };
-        jsonwebtoken::encode(&header, claims, &EncodingKey::from_ec_der(self.pair.serialized_der())).unwrap()
+        skiff_security::jwt::encode(&header, claims, &EncodingKey::from_ec_der(self.pair.serialized_der())).unwrap()
     }
 }
 
@@ -142,9 +142,8 @@ async fn invalid_signatures_and_claims_are_rejected() {
     assert_eq!(with("exp", Tree::Null), "oidc: token has no expiry");
     assert_eq!(with("nbf", (NOW + 400).into()), "oidc: current time is before the token's nbf");
     // The public key as a shared secret, and no signature at all.
-    let secret = EncodingKey::from_secret(signer.pair.public_key_raw());
-    let header = Header { kid: Some("a".into()), ..Header::new(Algorithm::HS256) };
-    let confused = jsonwebtoken::encode(&header, &claims, &secret).unwrap();
+    let header = json!({"alg": "HS256", "kid": "a"});
+    let confused = crate::authn::tests::with_hmac(&header, &claims, signer.pair.public_key_raw());
     assert_eq!(of(&confused), "oidc: id token signed with unsupported algorithm HS256");
     let part = |tree: Tree| BASE64.encode(tree.to_string());
     let unsigned = format!("{}.{}.", part(json!({"alg": "none"})), part(claims.clone()));

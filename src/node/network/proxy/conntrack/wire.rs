@@ -4,10 +4,9 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use nix::libc::ENOENT;
-use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
+use nix::libc::{ENOENT, NETLINK_NETFILTER, NLMSG_DONE, NLMSG_ERROR};
+use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST};
 use rtnetlink::sys::Socket;
-use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 
 use super::Flow;
 use crate::nft::Family;
@@ -51,7 +50,7 @@ pub struct Table {
 
 impl Table {
     pub fn open(family: Family) -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        let socket = Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         let family = if family == Family::V4 { FAMILY_IPV4 } else { FAMILY_IPV6 };
         Ok(Self { socket, sequence: 0, family })
@@ -133,7 +132,7 @@ fn read_messages(mut rest: &[u8], mut each: impl FnMut(&[u8])) -> Option<io::Res
         let body = rest.get(HEADER_LEN..len)?;
 
         // A dump that fails halfway ends with the error, too.
-        if matches!(kind, NLMSG_DONE | NLMSG_ERROR) {
+        if matches!(kind.into(), NLMSG_DONE | NLMSG_ERROR) {
             return Some(match body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
                 0.. => Ok(()),
                 code => Err(io::Error::from_raw_os_error(-code)),
