@@ -11,7 +11,7 @@ instrument_builds() {
   export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/coverage/rustc.sh SKIFF_COVERAGE_OBJECT=$CARGO_TARGET_DIR/profile-name.o
   rm -rf "$profiles" && mkdir -p "$CARGO_TARGET_DIR" && mkdir -m 777 "$profiles" || return
   # The report reads all programs in these folders. One from an earlier run would have other line numbers.
-  find "$CARGO_TARGET_DIR" -path '*/debug/deps/*' -type f ! -name '*.*' -delete
+  find "$CARGO_TARGET_DIR" -path '*/debug/build/skiff*/out/*' -type f -executable ! -name '*.*' -delete
 
   # The file's name is linked in, because skiff starts its children with an empty environment. With %m, all processes of a
   # program share one file. With %c they map it and count in place, so that nothing is lost when a process is killed.

@@ -107,8 +107,8 @@ def export(profiles: Path, target: Path) -> Path:
     lcov = target / "lcov.info"
     subprocess.run([llvm_tool("llvm-profdata"), "merge", "--sparse", "--output", merged, *profiles.glob("*.profraw")], check=True)
 
-    built = [*target.glob("debug/deps/*"), *target.glob("shim/debug/deps/*")]
-    programs = [f"--object={path}" for path in built if not path.suffix and b"__llvm_covmap" in section_names(path)]
+    built = [*target.glob("debug/build/skiff*/*/out/*"), *target.glob("shim/debug/build/skiff*/*/out/*")]
+    programs = [f"--object={path}" for path in built if path.is_file() and not path.suffix and b"__llvm_covmap" in section_names(path)]
     with lcov.open("w") as output:
         command = [llvm_tool("llvm-cov"), "export", "--format=lcov", "--skip-branches", f"--instr-profile={merged}"]
         subprocess.run([*command, *programs, "--sources", SOURCES], stdout=output, check=True)

@@ -22,8 +22,13 @@ pub fn binary() -> &'static str {
         assert!(env::var_os("LAB_ISOLATED").is_some(), "start this test with cargo, or under tools/lab/isolate");
         let path = match env::var_os("SKIFF_BINARY").or_else(|| env::var_os("CARGO_BIN_EXE_skiff")) {
             Some(named) => PathBuf::from(named),
-            // Started without cargo. Tests are in `deps`, beside the program.
-            None => env::current_exe().unwrap().parent().unwrap().with_file_name("skiff"),
+            // Started without cargo. Tests are below `build`, which is beside the program.
+            None => env::current_exe()
+                .unwrap()
+                .ancestors()
+                .find(|dir| dir.ends_with("build"))
+                .unwrap()
+                .with_file_name("skiff"),
         };
         assert!(path.exists(), "{} does not exist", path.display());
         std::path::absolute(path).unwrap()
