@@ -145,7 +145,7 @@ async fn start(
             })
         });
     }
-    // A separate cache: older servers do not let nodes read this ConfigMap, which must not block other watches.
+    // A separate cache: a node that may not read this ConfigMap must still start its other watches.
     let follows_dns = components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));

@@ -1,7 +1,6 @@
 //! The sockets that a parent opens for a child, and keeps open while no child runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
@@ -71,12 +70,6 @@ impl Endpoint {
         net::bind(&socket, &address)?;
         net::listen(&socket, BACKLOG)?;
         Ok(socket)
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, if self.protocol == Protocol::Tcp { "tcp" } else { "udp" })
     }
 }
 

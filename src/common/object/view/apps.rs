@@ -70,7 +70,6 @@ fields! {
     ReplicaSetStatus {
         observed_generation: i64,
         replicas: i64,
-        fully_labeled_replicas: i64,
         ready_replicas: i64,
         available_replicas: i64,
         terminating_replicas: Option<i64>,
@@ -103,14 +102,6 @@ fields! {
     }
 
     DaemonSetStatus {
-        observed_generation: i64,
-        current_number_scheduled: i64,
-        number_misscheduled: i64,
-        desired_number_scheduled: i64,
-        number_ready: i64,
-        updated_number_scheduled: i64,
-        number_available: i64,
-        number_unavailable: i64,
         collision_count: Option<i64>,
     }
 
@@ -143,14 +134,8 @@ fields! {
     }
 
     StatefulSetStatus {
-        observed_generation: i64,
-        replicas: i64,
-        ready_replicas: i64,
         current_replicas: i64,
-        updated_replicas: i64,
-        available_replicas: i64,
         current_revision: String,
-        update_revision: String,
         collision_count: Option<i64>,
         conditions: Vec<Condition>,
     }

@@ -31,8 +31,6 @@ fields! {
 
     ServiceAccount {
         secrets: Vec<Named>,
-        image_pull_secrets: Vec<Named>,
-        automount_service_account_token: Option<bool>,
     }
 
     ClusterRole {

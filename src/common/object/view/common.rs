@@ -109,13 +109,3 @@ impl IntOrPercent {
         }
     }
 }
-
-/// The text of an integer or a string, as a port reference has it.
-impl fmt::Display for IntOrPercent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Int(number) => number.fmt(f),
-            Self::Text(text) => text.fmt(f),
-        }
-    }
-}

@@ -242,7 +242,6 @@ fields! {
     /// The claim that the scheduler has made for a pod's extended resources.
     ExtendedResourceClaim {
         resource_claim_name: String,
-        request_mappings: Vec<RequestMapping>,
     }
 
     RequestMapping {

@@ -23,14 +23,11 @@ fields! {
         pod_cidr: String,
         #[serde(rename = "podCIDRs")]
         pod_cidrs: Vec<String>,
-        #[serde(rename = "providerID")]
-        provider_id: String,
         unschedulable: bool,
         taints: Vec<Taint>,
     }
 
     NodeStatus {
-        capacity: Amounts,
         allocatable: Amounts,
         conditions: Vec<Condition>,
         addresses: Vec<NodeAddress>,
@@ -67,7 +64,6 @@ fields! {
 
     AttachedVolume {
         name: String,
-        device_path: String,
     }
 
     Lease {
@@ -75,11 +71,7 @@ fields! {
     }
 
     LeaseSpec {
-        holder_identity: Option<String>,
-        lease_duration_seconds: Option<i64>,
-        acquire_time: Option<Timestamp>,
         renew_time: Option<Timestamp>,
-        lease_transitions: Option<i64>,
     }
 }
 

@@ -63,8 +63,6 @@ fields! {
         namespaces: Vec<String>,
         namespace_selector: Option<LabelSelector>,
         topology_key: String,
-        match_label_keys: Vec<String>,
-        mismatch_label_keys: Vec<String>,
     }
 
     PreferredPods {

@@ -27,25 +27,17 @@ fields! {
         overhead: Amounts,
         resources: Option<Box<Resources>>,
         priority: Option<i32>,
-        priority_class_name: String,
         preemption_policy: Option<String>,
         scheduler_name: String,
         scheduling_gates: Vec<Named>,
         topology_spread_constraints: Vec<SpreadConstraint>,
-        readiness_gates: Vec<ReadinessGate>,
         host_network: bool,
         hostname: String,
         subdomain: String,
         restart_policy: String,
         termination_grace_period_seconds: Option<i64>,
-        active_deadline_seconds: Option<i64>,
-        service_account_name: String,
         volumes: Vec<PodVolume>,
         resource_claims: Vec<PodResourceClaim>,
-    }
-
-    ReadinessGate {
-        condition_type: String,
     }
 
     Container {
@@ -70,13 +62,11 @@ fields! {
         name: String,
         persistent_volume_claim: Option<ClaimVolume>,
         ephemeral: Option<Raw>,
-        config_map: Option<Named>,
         iscsi: Option<Box<super::storage::IscsiLun>>,
     }
 
     ClaimVolume {
         claim_name: String,
-        read_only: bool,
     }
 
     PodStatus {
@@ -88,13 +78,10 @@ fields! {
         pod_ip: String,
         #[serde(rename = "podIPs")]
         pod_ips: Vec<PodIp>,
-        #[serde(rename = "hostIP")]
-        host_ip: String,
         nominated_node_name: String,
         start_time: Option<Timestamp>,
         container_statuses: Vec<ContainerStatus>,
         init_container_statuses: Vec<ContainerStatus>,
-        qos_class: String,
         resource_claim_statuses: Vec<PodResourceClaim>,
         extended_resource_claim_status: Option<Box<ExtendedResourceClaim>>,
     }
@@ -105,8 +92,6 @@ fields! {
 
     ContainerStatus {
         name: String,
-        ready: bool,
-        started: Option<bool>,
         restart_count: i64,
         state: ContainerState,
         last_state: ContainerState,
@@ -124,13 +109,10 @@ fields! {
         message: String,
     }
 
-    Running {
-        started_at: Option<Timestamp>,
-    }
+    Running {}
 
     Terminated {
         exit_code: i64,
-        reason: String,
         message: String,
         started_at: Option<Timestamp>,
         finished_at: Option<Timestamp>,

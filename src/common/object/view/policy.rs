@@ -30,7 +30,6 @@ fields! {
         disruptions_allowed: i64,
         current_healthy: i64,
         desired_healthy: i64,
-        expected_pods: i64,
         /// Pods whose eviction was allowed but not yet seen, and when.
         disrupted_pods: BTreeMap<String, Timestamp>,
         conditions: Vec<Condition>,
@@ -38,18 +37,10 @@ fields! {
 
     ResourceQuota {
         spec: ResourceQuotaSpec,
-        status: ResourceQuotaStatus,
     }
 
     ResourceQuotaSpec {
         hard: Amounts,
-        scopes: Vec<String>,
-        scope_selector: Option<Raw>,
-    }
-
-    ResourceQuotaStatus {
-        hard: Amounts,
-        used: Amounts,
     }
 
     PriorityClass {

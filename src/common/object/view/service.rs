@@ -36,7 +36,6 @@ fields! {
         session_affinity_config: Option<SessionAffinityConfig>,
         publish_not_ready_addresses: bool,
         ip_families: Vec<String>,
-        ip_family_policy: Option<String>,
         internal_traffic_policy: Option<String>,
         external_traffic_policy: String,
         health_check_node_port: u16,
@@ -44,7 +43,6 @@ fields! {
         load_balancer_ip: String,
         load_balancer_source_ranges: Vec<String>,
         load_balancer_class: Option<String>,
-        allocate_load_balancer_node_ports: Option<bool>,
         traffic_distribution: Option<String>,
     }
 
@@ -77,32 +75,15 @@ fields! {
 
     LoadBalancerIngress {
         ip: String,
-        hostname: String,
         ip_mode: Option<String>,
     }
 
-    Endpoints {
-        subsets: Vec<EndpointSubset>,
-    }
-
-    EndpointSubset {
-        addresses: Vec<EndpointAddress>,
-        not_ready_addresses: Vec<EndpointAddress>,
-        ports: Vec<EndpointPort>,
-    }
-
-    EndpointAddress {
-        ip: String,
-        hostname: String,
-        node_name: Option<String>,
-        target_ref: Option<Reference>,
-    }
+    Endpoints {}
 
     EndpointPort {
         name: Option<String>,
         port: Option<u16>,
         protocol: Option<String>,
-        app_protocol: Option<String>,
     }
 
     EndpointSlice {
@@ -116,8 +97,6 @@ fields! {
         conditions: EndpointConditions,
         hostname: Option<String>,
         node_name: Option<String>,
-        zone: Option<String>,
-        target_ref: Option<Reference>,
         hints: Option<EndpointHints>,
     }
 

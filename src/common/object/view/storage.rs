@@ -55,8 +55,6 @@ fields! {
 
     PersistentVolumeStatus {
         phase: String,
-        message: String,
-        reason: String,
     }
 
     PersistentVolumeClaim {
@@ -96,15 +94,12 @@ fields! {
         target: Option<String>,
     }
 
-    VolumeAttributesClass {
-        driver_name: String,
-    }
+    VolumeAttributesClass {}
 
     StorageClass {
         provisioner: String,
         reclaim_policy: Option<String>,
         volume_binding_mode: Option<String>,
-        allow_volume_expansion: Option<bool>,
         allowed_topologies: Vec<TopologyTerm>,
     }
 
@@ -167,7 +162,6 @@ fields! {
     }
 
     VolumeAttachmentSpec {
-        attacher: String,
         node_name: String,
         source: VolumeAttachmentSource,
     }

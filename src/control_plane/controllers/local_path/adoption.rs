@@ -8,7 +8,7 @@ use super::volume::NewVolume;
 use super::{Provisioner, in_time};
 use skiff_client::volumes::Claim;
 use skiff_client::volumes::local::LISTED_MAX;
-use skiff_object::{Reason, Status, TreePath};
+use skiff_object::{Status, TreePath};
 
 /// The reason of the Event that reports it.
 pub const DIRECTORY_ADOPTED: &str = "DirectoryAdopted";
@@ -39,15 +39,12 @@ impl Provisioner {
         Ok(Some(message))
     }
 
-    /// `None` if the node cannot tell: its list is cut, or its kubelet is too old to make one.
+    /// `None` if the node cannot tell: its list is cut.
     async fn has_directory(&self, node: &str, path: &str) -> Result<Option<bool>, Status> {
         let path = Path::new(path);
         let parent = [path.parent().unwrap_or(path).display().to_string()];
-        match in_time(self.nodes.list(node, &parent)).await {
-            Ok(dirs) if dirs.iter().any(|dir| path == Path::new(dir)) => Ok(Some(true)),
-            Ok(dirs) => Ok((dirs.len() < LISTED_MAX).then_some(false)),
-            Err(status) if status.is(Reason::NotFound) => Ok(None),
-            Err(status) => Err(status),
-        }
+        let dirs = in_time(self.nodes.list(node, &parent)).await?;
+        let is_listed = dirs.iter().any(|dir| path == Path::new(dir));
+        Ok((is_listed || dirs.len() < LISTED_MAX).then_some(is_listed))
     }
 }

@@ -78,8 +78,7 @@ pub fn shorten_messages(report: &mut [ReportedContainer]) {
     let share = MESSAGES_BYTES_MAX / report.len().max(1);
     let shorten = |ended: &mut Ended| {
         let message = &mut ended.exit.message;
-        let end = (0..=share.min(message.len())).rfind(|at| message.is_char_boundary(*at));
-        message.truncate(end.unwrap_or(0));
+        message.truncate(message.floor_char_boundary(share));
     };
     for one in report {
         one.before.iter_mut().for_each(shorten);
