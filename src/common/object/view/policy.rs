@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::common::{Amounts, Condition, IntOrPercent, Raw};
+use super::common::{Amounts, Condition, IntOrPercent};
 use super::selector::LabelSelector;
 use crate::time::Timestamp;
 

@@ -1,6 +1,6 @@
 //! Services and their endpoints.
 
-use super::common::{Condition, IntOrPercent, Named, Reference};
+use super::common::{Condition, IntOrPercent, Named};
 use super::selector::LabelSelector;
 use crate::StringMap;
 
