@@ -213,7 +213,7 @@ impl Links {
                 IpAddr::V4(gateway) => RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build(),
                 IpAddr::V6(gateway) => RouteMessageBuilder::<Ipv6Addr>::new().gateway(gateway).build(),
             };
-            let added = self.0.route().add(default).execute().await;
+            let added = self.0.route().add_static(default).execute().await;
             allow_existing(added, || format!("route through {gateway}"))?;
         }
         Ok(())

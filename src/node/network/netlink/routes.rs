@@ -158,6 +158,8 @@ pub(super) fn message(route: &Route) -> RouteMessage {
             RouteMessageBuilder::<std::net::Ipv6Addr>::new().destination_prefix(to.network(), to.prefix_len()).build()
         }
     };
+    message.header.table = RouteHeader::RT_TABLE_MAIN;
+    message.header.kind = RouteType::Unicast;
     message.header.protocol = PROTOCOL;
     match route.via {
         Some(via) => message.attributes.push(RouteAttribute::Gateway(via.into())),
