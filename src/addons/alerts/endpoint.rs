@@ -58,7 +58,8 @@ impl Endpoint {
     /// Returns the receiver's time, if its answer has one.
     pub(crate) async fn post(&self, message: Message) -> io::Result<Option<Timestamp>> {
         let request = Request::post(self.target.clone());
-        let request = message.headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        let request =
+            message.headers.into_iter().fold(request, |request, (name, value)| request.header(name, value.as_bytes()));
         self.send(request, message.body.into()).await
     }
 

@@ -237,7 +237,7 @@ impl Run<'_> {
     fn headers(&mut self, headers: &[Header]) {
         for Header { change, name, value } in headers {
             let text = value.as_ref().map(|value| value.expand(&self.values())).filter(|text| !text.is_empty());
-            let value = text.and_then(|text| HeaderValue::try_from(text).ok());
+            let value = text.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
             let name = name.clone();
             let Edits { request, response, success } = &mut self.edits;
             match (change, value) {

@@ -23,9 +23,13 @@ static SYSTEM_ROOTS: LazyLock<Result<Arc<Bundle>, String>> =
     LazyLock::new(|| tls::system_roots().map(Bundle::new).map_err(|error| error.to_string()));
 
 static SELF_SIGNED: LazyLock<Result<Arc<DynamicCertificate>, String>> = LazyLock::new(|| {
-    let made = rcgen::generate_simple_self_signed(["default.ingress.invalid".to_owned()])
-        .map_err(|error| error.to_string())?;
-    let identity = Identity { certificate: made.cert.pem(), key: made.signing_key.serialize_pem() };
+    let make = || {
+        // rcgen's default is P-384, whose handshakes take several times as long.
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let certificate = rcgen::CertificateParams::new(["default.ingress.invalid".to_owned()])?.self_signed(&key)?;
+        Ok(Identity { certificate: certificate.pem(), key: key.serialize_pem() })
+    };
+    let identity = make().map_err(|error: rcgen::Error| error.to_string())?;
     DynamicCertificate::new(identity).map_err(|error| error.to_string())
 });
 

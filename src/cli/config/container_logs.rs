@@ -59,7 +59,7 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
 
 fn header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(['=', ':'])?;
-    let mut value: HeaderValue = value.trim().parse().ok()?;
+    let mut value: HeaderValue = value.trim().as_bytes().try_into().ok()?;
     value.set_sensitive(true);
     Some((name.trim().parse().ok()?, value))
 }

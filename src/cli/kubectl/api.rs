@@ -211,7 +211,7 @@ impl Api {
             .method(request.method)
             .header("user-agent", format!("kubectl/{}", skiff_base::version::VERSION));
         for (name, value) in &request.headers {
-            head = head.header(*name, value);
+            head = head.header(*name, value.as_bytes());
         }
         self.forward(&path, head.body(Full::new(request.body.clone()))?).await
     }

@@ -91,7 +91,7 @@ pub fn text(code: u16, text: impl Into<Bytes>) -> Answer {
 /// Redirects the client to `location`.
 pub(crate) fn moved(location: &str) -> Answer {
     let mut answer = text(StatusCode::MOVED_PERMANENTLY.as_u16(), "");
-    if let Ok(location) = HeaderValue::from_str(location) {
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         answer.headers_mut().insert(header::LOCATION, location);
     }
     answer

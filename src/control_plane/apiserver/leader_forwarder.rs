@@ -179,7 +179,7 @@ fn kept(context: &RequestContext) -> HeaderMap {
     if let Some((id, sources)) = audit::current().map(|record| record.origin()) {
         let values = [("audit-id", id), ("x-forwarded-for", sources.join(","))];
         kept.extend(values.into_iter().filter_map(|(name, value)| {
-            Some((http::HeaderName::from_static(name), http::HeaderValue::from_str(&value).ok()?))
+            Some((http::HeaderName::from_static(name), http::HeaderValue::from_bytes(value.as_bytes()).ok()?))
         }));
     }
     kept

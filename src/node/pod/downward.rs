@@ -1,6 +1,9 @@
 //! The downward API: pod fields and container resources.
 
 use std::net::IpAddr;
+use std::sync::LazyLock;
+
+use regex_automata::meta::Regex;
 
 use crate::spec::container::ResourceFieldRef;
 use crate::spec::{Container, NodePod};
@@ -73,9 +76,10 @@ fn go_quoted(text: &str) -> String {
     format!("\"{}\"", text.chars().map(escaped).collect::<String>())
 }
 
-/// Rust and Go agree on it, but Rust also escapes a combining mark that begins a text.
+/// These are the categories of Go's `strconv.IsPrint`.
 fn is_printable(letter: char) -> bool {
-    format!("a{letter}").escape_debug().count() == 2
+    static PRINTABLE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[\pL\pM\pN\pP\pS]").expect("a valid class"));
+    PRINTABLE.is_match(letter.encode_utf8(&mut [0; 4]).as_bytes())
 }
 
 /// Defaults for limits that a container does not set: pod-level limits, then Node Allocatable.

@@ -136,7 +136,7 @@ impl Check {
             ("x-original-method", head.method.as_str()),
             ("x-auth-request-redirect", values.target),
         ] {
-            copied.insert(name, value.try_into()?);
+            copied.insert(name, value.as_bytes().try_into()?);
         }
         let builder = Request::builder().method(&auth.method).uri(auth.target.expand(&values));
         let mut request = builder.body(Either::Left(Full::default()))?;
@@ -152,7 +152,7 @@ impl Check {
             let separator = if query.is_some() { "&" } else { "?" };
             url.extend([separator, &*auth.return_parameter, "=", &escape(&original_url(&values))]);
         }
-        url.try_into().ok()
+        url.into_bytes().try_into().ok()
     }
 
     fn values<'a>(&'a self, head: &'a Parts) -> Values<'a> {

@@ -217,7 +217,7 @@ fn size(text: &str) -> Parsed<u64> {
 }
 
 fn header(text: &str) -> Parsed<HeaderValue> {
-    text.parse().map_err(|_| "a single line of text")
+    text.as_bytes().try_into().map_err(|_| "a single line of text")
 }
 
 pub fn cookie_name(text: &str) -> Parsed<Arc<str>> {

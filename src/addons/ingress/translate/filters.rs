@@ -69,7 +69,7 @@ fn header_value(text: &str) -> Result<HeaderValue, String> {
     if text.len() > HEADER_BYTES_MAX {
         return Err(format!("a header value can have {HEADER_BYTES_MAX} bytes"));
     }
-    text.parse().map_err(|_| format!("invalid header value {text:?}"))
+    text.as_bytes().try_into().map_err(|_| format!("invalid header value {text:?}"))
 }
 
 fn edits(spec: &HeaderModifier, filter: fn(HeaderEdit) -> Filter) -> Result<Vec<Filter>, String> {

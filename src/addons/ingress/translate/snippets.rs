@@ -293,7 +293,7 @@ impl Reader<'_, '_> {
 
         // Charts break long values over several lines.
         let text = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-        if RESERVED_HEADERS.contains(&name.as_str()) || HeaderValue::try_from(text.as_str()).is_err() {
+        if RESERVED_HEADERS.contains(&name.as_str()) || HeaderValue::from_bytes(text.as_bytes()).is_err() {
             return None;
         }
         let value = Template::parse(text.trim());

@@ -203,7 +203,7 @@ impl RemoteBackend {
         if call.verb == Verb::List && call.options.other(SYNC.0).is_some() {
             request = request.header(header::ACCEPT_ENCODING, "gzip");
         }
-        if let Ok(agent) = HeaderValue::from_str(&call.user_agent) {
+        if let Ok(agent) = HeaderValue::from_bytes(call.user_agent.as_bytes()) {
             request = request.header(header::USER_AGENT, agent);
         }
         let request = request.body(Full::new(wire.body));

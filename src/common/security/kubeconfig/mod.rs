@@ -212,7 +212,7 @@ impl Kubeconfig {
         }
 
         let headers = all.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| {
-            let mut value = HeaderValue::try_from(value).ok()?;
+            let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
             value.set_sensitive(true);
             Some((HeaderName::try_from(name).ok()?, value))
         });

@@ -64,7 +64,7 @@ pub fn name(headers: &mut HeaderMap, peer: &Peer) {
 pub fn set_user_headers(headers: &mut HeaderMap, user: &User) {
     let mut add = |name: &str, value: &str| {
         let name = HeaderName::try_from(format!("{SPOKEN_FOR}{name}"));
-        if let (Ok(name), Ok(value)) = (name, HeaderValue::from_str(value)) {
+        if let (Ok(name), Ok(value)) = (name, HeaderValue::from_bytes(value.as_bytes())) {
             headers.append(name, value);
         }
     };

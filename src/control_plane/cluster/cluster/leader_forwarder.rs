@@ -32,7 +32,7 @@ impl RemoteLeader {
         if !wire.content_type.is_empty() {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(wire.content_type));
         }
-        if let Ok(agent) = HeaderValue::from_str(&call.user_agent) {
+        if let Ok(agent) = HeaderValue::from_bytes(call.user_agent.as_bytes()) {
             headers.insert(header::USER_AGENT, agent);
         }
         let uri = wire.path.parse().map_err(|error| NoAnswer::Lost(Status::internal(error)))?;

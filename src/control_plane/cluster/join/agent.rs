@@ -571,7 +571,7 @@ pub(crate) async fn ask_as(
 
     let mut request = http::Request::post(path).header(version::HEADER, version::VERSION);
     if let Some(token) = token.map(JoinToken::reveal) {
-        let bearer = http::HeaderValue::try_from(format!("Bearer {token}"));
+        let bearer = http::HeaderValue::from_bytes(format!("Bearer {token}").as_bytes());
         let bearer =
             bearer.context("the token has several lines or a control character: check --token or --token-file")?;
         request = request.header(header::AUTHORIZATION, bearer);

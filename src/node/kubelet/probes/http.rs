@@ -120,7 +120,7 @@ impl Request {
         }
         let is_defaulted = |header: &HttpHeader| DEFAULTED.iter().any(|name| header.name.eq_ignore_ascii_case(name));
         for header in self.headers.iter().filter(|header| !header.value.is_empty() || !is_defaulted(header)) {
-            request = request.header(&header.name, &header.value);
+            request = request.header(&header.name, header.value.as_bytes());
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
         let exchange = async {

@@ -34,7 +34,8 @@ pub async fn check_password(
 
     if let Some(name) = &password.user_header {
         let user = authorization.as_ref().and_then(auth::user_and_password).map(|(user, _)| user);
-        let user = user.and_then(|user| HeaderValue::try_from(user).ok()).ok_or(StatusCode::BAD_REQUEST)?;
+        let user =
+            user.and_then(|user| HeaderValue::from_bytes(user.as_bytes()).ok()).ok_or(StatusCode::BAD_REQUEST)?;
         headers::remove_if(&mut head.headers, |other| is_spelling_of(other, name));
         head.headers.insert(name, user);
     }
@@ -135,7 +136,7 @@ fn refusal(service: &ForwardAuth, mut response: Response<Download>, edits: &mut 
 /// Returns `None` unless the response redirects to a path, which is one of the service.
 fn absolute_location(base: &Uri, response: &HeaderMap) -> Option<HeaderValue> {
     let path = response.get(LOCATION)?.to_str().ok().filter(|it| it.starts_with('/') && !it.starts_with("//"))?;
-    format!("{}://{}{path}", base.scheme_str()?, base.authority()?).try_into().ok()
+    format!("{}://{}{path}", base.scheme_str()?, base.authority()?).into_bytes().try_into().ok()
 }
 
 fn is_response_header(service: &ForwardAuth, name: &HeaderName) -> bool {

@@ -58,7 +58,7 @@ pub async fn redirect(
     if location.len() > URL_BYTES_MAX {
         return Err(StatusCode::URI_TOO_LONG);
     }
-    let location = HeaderValue::try_from(location).map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+    let location = HeaderValue::from_bytes(location.as_bytes()).map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
     edits.push(HeaderEdit::Set(LOCATION, location));
     Err(match (redirect.is_permanent, head.method == Method::GET) {
         (true, true) => StatusCode::MOVED_PERMANENTLY,
@@ -88,7 +88,7 @@ pub async fn change_path(change: &PathChange, head: &mut Parts, record: &Request
     head.uri = target.try_into().map_err(|_| StatusCode::URI_TOO_LONG)?;
 
     if let Some((name, value)) = header {
-        head.headers.append(name, value.try_into().map_err(|_| StatusCode::BAD_REQUEST)?);
+        head.headers.append(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| StatusCode::BAD_REQUEST)?);
     }
     Ok(())
 }

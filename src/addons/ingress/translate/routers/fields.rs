@@ -139,7 +139,8 @@ impl<'a> Field<'a> {
     /// Returns `None` for an empty text. Like Go, it sends the line breaks of a YAML block as blanks.
     pub(crate) fn header_value(&self) -> Read<Option<HeaderValue>> {
         let text = Some(self.text()?.trim().replace(['\r', '\n'], " ")).filter(|text| !text.is_empty());
-        text.map(|text| text.try_into().map_err(|_| self.invalid("a text without control characters"))).transpose()
+        text.map(|text| text.as_bytes().try_into().map_err(|_| self.invalid("a text without control characters")))
+            .transpose()
     }
 
     pub fn invalid(&self, expected: impl Display) -> Problem {

@@ -90,7 +90,8 @@ impl Translator<'_> {
         let joined = |name| {
             let list = field.at(name);
             let text = Some(list.texts()?.join(",")).filter(|text| !text.is_empty());
-            text.map(|text| HeaderValue::try_from(text).map_err(|_| list.invalid("a list of names"))).transpose()
+            text.map(|text| HeaderValue::from_bytes(text.as_bytes()).map_err(|_| list.invalid("a list of names")))
+                .transpose()
         };
         let cors = Cors {
             origins: field.at("accessControlAllowOriginList").texts()?.into_iter().map(str::to_owned).collect(),

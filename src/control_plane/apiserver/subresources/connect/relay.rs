@@ -52,7 +52,7 @@ pub fn pass(response: Response<Incoming>, place: Option<LinkMapping>, seat: Opti
     let kind = text(header::CONTENT_TYPE).and_then(|kind| kind.split(';').next()).unwrap_or_default();
     let is_page = kind.trim() == "text/html" && !parts.headers.contains_key(header::CONTENT_ENCODING);
     if let Some(new) = redirect.as_ref().zip(place.as_ref()).and_then(|(link, place)| place.rewrite(link))
-        && let Ok(new) = HeaderValue::from_str(&new)
+        && let Ok(new) = HeaderValue::from_bytes(new.as_bytes())
     {
         parts.headers.insert(header::LOCATION, new);
     }

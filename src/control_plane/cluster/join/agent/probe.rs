@@ -127,7 +127,7 @@ impl Credentials {
 
         let mut request = http::Request::post(path);
         if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {}", token.reveal()));
+            request = request.header(header::AUTHORIZATION, format!("Bearer {}", token.reveal()).into_bytes());
         }
         let response = remote.send(ANONYMOUS, request.body(Full::default())?).await.map_err(JoinError::Unreachable)?;
         let code = response.status();

@@ -249,7 +249,7 @@ mod tests {
         let outcome = |code: i32| {
             let mut datagram = vec![0_u8; HEADER_LEN];
             datagram[..4].copy_from_slice(&(HEADER_LEN as u32 + 4).to_ne_bytes());
-            datagram[4..6].copy_from_slice(&NLMSG_DONE.to_ne_bytes());
+            datagram[4..6].copy_from_slice(&(NLMSG_DONE as u16).to_ne_bytes());
             datagram.extend(code.to_ne_bytes());
             read_messages(&datagram, |_| ()).unwrap().map_err(|error| error.raw_os_error())
         };
