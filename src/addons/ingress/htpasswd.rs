@@ -1,7 +1,5 @@
 //! Password files in the format of `htpasswd`.
 
-use std::collections::HashMap;
-
 use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -22,10 +20,10 @@ enum Scheme<'a> {
     Plain(&'a str),
 }
 
-/// The hashes by user name. The first line of a user counts.
-pub fn parse(text: &str) -> HashMap<String, String> {
-    let lines = text.rsplit(['\n', '\r']).map(str::trim).filter(|line| !line.starts_with('#'));
-    lines.map(|line| line.split(':')).filter_map(|mut it| Some((it.next()?.into(), it.next()?.into()))).collect()
+/// Returns each line's user and hash. Of a user's lines, nginx takes the first and Traefik the last.
+pub fn parse(text: &str) -> impl DoubleEndedIterator<Item = (String, String)> {
+    let lines = text.split(['\n', '\r']).map(str::trim).filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split(':')).filter_map(|mut it| Some((it.next()?.into(), it.next()?.into())))
 }
 
 pub fn is_supported(hash: &str) -> bool {

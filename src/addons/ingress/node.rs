@@ -116,13 +116,11 @@ impl Setup {
         let routes = if self.has_full_cache { self.cache.clone() } else { self.watch_routes(scope) };
         self.cache.synced().await;
         routes.synced().await;
+        // An Ingress that is served before the IngressRoutes and Gateways are known would answer for their hosts, and
+        // without their guards. However slow the link is, no port opens before that.
+        routes.until(|snap| (knows_traefik_objects(snap) && knows_gateways(snap)).then_some(())).await;
         // A route that is served before its BackendTLSPolicy is known would send plain text.
-        // And an Ingress that is served before the Gateways are could answer for their hosts.
-        let is_complete = |snap: &Snapshot| {
-            let has_classes = snap.has_reached(&GATEWAY_CLASS.resource(), Revision(1));
-            knows_traefik_objects(snap) && has_gateway_api(snap) && (has_classes || snap.list::<Gateway>("").is_empty())
-        };
-        let _ = tokio::time::timeout(SYNC_TIMEOUT, routes.until(|snap| is_complete(snap).then_some(()))).await;
+        let _ = tokio::time::timeout(SYNC_TIMEOUT, routes.until(|snap| has_gateway_api(snap).then_some(()))).await;
         // Without the policies, a process that has served a backend all along would close it for a moment.
         let _ =
             tokio::time::timeout(SYNC_TIMEOUT, self.policies.until(|snap| knows_policies(snap).then_some(()))).await;
@@ -250,6 +248,10 @@ async fn watch_gateway_api(cache: &Arc<Cache>) {
         cache.follow(WatchSelector::all(&served_version(cache.client(), kind).await));
         cache.synced().await;
     }
+}
+
+fn knows_gateways(snap: &Snapshot) -> bool {
+    snap.has_reached(&GATEWAY_CLASS.resource(), Revision(1)) || snap.list::<Gateway>("").is_empty()
 }
 
 fn knows_traefik_objects(snap: &Snapshot) -> bool {

@@ -198,9 +198,16 @@ impl Filter {
     pub(crate) fn is_guard(&self) -> bool {
         match self {
             Self::Middleware(middleware) => middleware.is_guard(),
-            _ => {
-                matches!(self, Self::Respond(_) | Self::Allow(_) | Self::Deny(_) | Self::Auth(_) | Self::RequireTls(_))
-            }
+            Self::Respond(_) | Self::Allow(_) | Self::Deny(_) | Self::Auth(_) | Self::RequireTls(_) => true,
+            Self::PreferTls(_)
+            | Self::AppRoot(_)
+            | Self::RedirectTo(..)
+            | Self::Redirect(_)
+            | Self::Rewrite(_)
+            | Self::RequestHeader(_)
+            | Self::ResponseHeader(_)
+            | Self::Cors(_)
+            | Self::Mirror(_) => false,
         }
     }
 

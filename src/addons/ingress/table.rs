@@ -15,6 +15,7 @@ use super::reservation::{Certificate, Reservation};
 use super::rule::{Filter, Rule, Source};
 use super::settings::{Settings, contains};
 use super::spelling::LooseMatch;
+use super::traefik::CHART_NAMESPACE;
 use super::traefik::matcher::Matcher;
 use super::trust::{ClientValidation, Fingerprint, TlsOptions, self_signed};
 use skiff_object::kind::INGRESS_CLASS;
@@ -35,6 +36,10 @@ pub struct Table {
     pub addresses: BTreeMap<IpAddr, Frontend>,
     /// Routes of Ingresses, which are the same for HTTP and HTTPS.
     pub ingress_routes: HostMap<Vec<Route>>,
+    /// Those of them that can win by Traefik's priority, for exact hosts.
+    pub ranked_ingresses: HostMap<Vec<Route>>,
+    /// The same for wildcards and for all hosts.
+    pub ranked_patterns: HostMap<Vec<Route>>,
     pub ingress_tls: HostMap<(Source, Tls)>,
     /// For the hosts that have no other, in place of the self-signed one.
     pub default_certificate: Option<Arc<DynamicCertificate>>,
@@ -97,6 +102,7 @@ pub struct Session {
     pub server_name: String,
     /// The [`ClientValidation`] that the client passed.
     pub validation: Option<Fingerprint>,
+    pub is_version_13: bool,
 }
 
 pub struct Port {
@@ -173,8 +179,8 @@ pub struct HostMap<T>(HashMap<Box<str>, T>);
 impl Table {
     /// The route for a request, or the status to answer with.
     ///
-    /// Ingress rules and routers with a host come first, then Gateways, then those without a host. Only a router
-    /// without a host can win over the first group, by its priority. Nothing gets a host that is reserved against it.
+    /// Ingress rules and routers with a host come first, then Gateways, then those without a host. A route
+    /// without a host can win over the first group by its priority. Nothing gets a host that is reserved against it.
     pub fn route<'t>(
         &'t self,
         local: SocketAddr,
@@ -192,8 +198,11 @@ impl Table {
         let for_any_host = port.routers.get("").map_or(&[][..], Vec::as_slice);
 
         let of_ingress = ingresses.and_then(|routes| search.first(routes.named(host).flatten(), may_serve));
+        let ranked = self.ranked_ingresses.get(host).map_or(&[][..], Vec::as_slice);
+        let of_ingress = of_ingress.and_then(|_| search.outrank(of_ingress, ranked, may_serve));
         let named = port.routers.named(host).fold(of_ingress, |best, routers| search.outrank(best, routers, is_free));
         if let Some(route) = named.and_then(|_| search.outrank(named, for_any_host, is_free)) {
+            let route = self.outrank_by_pattern(port, route, search, may_serve);
             if session.is_none()
                 && let Some(solver) = port.solver(route, search)
             {
@@ -214,8 +223,25 @@ impl Table {
             }
         }
         let of_ingress = ingresses.and_then(|routes| search.first(routes.get("")?, may_serve));
-        let route = search.outrank(of_ingress, for_any_host, is_free);
-        self.check_server_name(route.ok_or(StatusCode::NOT_FOUND)?, session, certificate)
+        let route = search.outrank(of_ingress, for_any_host, is_free).ok_or(StatusCode::NOT_FOUND)?;
+        self.check_server_name(self.outrank_by_pattern(port, route, search, may_serve), session, certificate)
+    }
+
+    /// Every tenant can write an Ingress for all hosts, so it takes requests only from the routes of its own namespace.
+    fn outrank_by_pattern<'t>(
+        &'t self,
+        port: &Port,
+        route: &'t Route,
+        search: &mut Search<'_, 't>,
+        may_serve: impl Fn(&Route) -> bool,
+    ) -> &'t Route {
+        if !port.serves_ingresses || self.ranked_patterns.0.is_empty() {
+            return route;
+        }
+        let namespaces = [route.rule.source.namespace(), CHART_NAMESPACE];
+        let may_take = |other: &Route| namespaces.contains(&other.rule.source.namespace()) && may_serve(other);
+        let candidates = self.ranked_patterns.named(search.host).chain(self.ranked_patterns.get(""));
+        candidates.fold(route, |best, ranked| search.outrank(Some(best), ranked, may_take).unwrap_or(best))
     }
 
     /// The answer, if the request is for a pending challenge of its host.
@@ -262,7 +288,10 @@ impl Table {
         certificate: Certificate,
     ) -> Result<&'t Route, StatusCode> {
         let options = self.tls_options_of(&route.rule);
-        if options.zip(session).is_some_and(|(options, session)| !options.admits(session.validation)) {
+        let is_met = |(options, session): (&Arc<TlsOptions>, &Session)| {
+            options.admits(session.validation) && (session.is_version_13 || !options.needs_version_13)
+        };
+        if !options.zip(session).is_none_or(is_met) {
             return Err(StatusCode::MISDIRECTED_REQUEST);
         }
 
@@ -411,7 +440,9 @@ impl Table {
         for routes in hosts.flat_map(|hosts| hosts.0.values_mut()) {
             routes.sort_by_key(|route| std::cmp::Reverse(route.precedence));
         }
-        for routers in self.ports.values_mut().flat_map(|port| port.routers.0.values_mut()) {
+        let ranked = [&mut self.ranked_ingresses, &mut self.ranked_patterns];
+        let hosts = self.ports.values_mut().map(|port| &mut port.routers).chain(ranked);
+        for routers in hosts.flat_map(|hosts| hosts.0.values_mut()) {
             routers.sort_by_key(|route| std::cmp::Reverse(route.priority));
         }
     }

@@ -121,10 +121,17 @@ async fn handshake(
         Tls::Http(certificate) => (certificate, None, None),
         Tls::Mutual(certificate, validation) => (Some(certificate), Some(validation), None),
     };
+    let needs_version_13 = options.as_ref().is_some_and(|it| it.needs_version_13);
     let validation = validation.or_else(|| options?.validation.clone());
     let protocols = if relay.is_none() { HTTP_PROTOCOLS } else { &[] };
     let stream = hello.terminate(stream, certificate, validation.as_deref(), protocols).await?;
-    connection.session = Some(Session { server_name, validation: validation.map(|passed| passed.id) });
+
+    // A client can offer the ciphers of TLS 1.3 without that version.
+    let is_version_13 = stream.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
+    if needs_version_13 && !is_version_13 {
+        return Err(io::Error::other("the TLS options refuse the client"));
+    }
+    connection.session = Some(Session { server_name, validation: validation.map(|passed| passed.id), is_version_13 });
     Ok((connection, Box::new(stream), relay))
 }
 

@@ -62,11 +62,27 @@ async fn a_further_entry_point_keeps_its_routes_from_the_usual_ports() {
 async fn the_guards_of_the_chart_hold_or_close() {
     let mut proxy = Proxy::of_new_cluster().await;
     proxy.base += &(site() + &ingress("i", "ingress/ b", "") + &middleware("kube-system/lan", LAN));
+    proxy.base += &middleware("kube-system/zip", "compress: {}");
     for (yaml, expected) in [
         ("ports: {web: {middlewares: [kube-system-lan@kubernetescrd]}}", "403 Forbidden"),
         ("additionalArguments: [--entrypoints.web.http.middlewares=crowdsec@file]", "503 Service"),
         ("ports: {web: {expose: false}}", "503 Service"),
         ("additionalArguments: ['--entrypoints.web.address=127.0.0.1:80']", "503 Service"),
+        ("ports: {web: null}", "503 Service"),
+        ("ports: {web: {expose: {default: null}}}", "503 Service"),
+        ("ports: {web: {http: {encodedCharacters: {allowEncodedSlash: false}}}}", "503 Service"),
+        (
+            "{ports: {web: {middlewares: [kube-system-lan@kubernetescrd]}}, \
+             additionalArguments: [--entrypoints.web.http.middlewares=kube-system-zip@kubernetescrd]}",
+            "403 Forbidden",
+        ),
+        (
+            "{providers: {file: {enabled: false, watch: true}}, rbac: {namespaced: false}, api: {insecure: true}}",
+            "200 OK",
+        ),
+        ("providers: {file: {enabled: true}}", "503 Service"),
+        ("rbac: {namespaced: true}", "503 Service"),
+        ("aValueOfTomorrow: 1", "503 Service"),
         ("ports: [", "503 Service"),
     ] {
         proxy.apply(&values(yaml));
@@ -75,7 +91,7 @@ async fn the_guards_of_the_chart_hold_or_close() {
     proxy.warned("traefik InvalidValues: valuesContent").await;
 
     let internal = "{service: {type: ClusterIP}, hostNetwork: false, ports: {ssh: {hostPort: 2222}}}";
-    for yaml in ["service: {loadBalancerSourceRanges: [192.0.2.0/24]}", internal] {
+    for yaml in ["service: {loadBalancerSourceRanges: [192.0.2.0/24]}", "service: {loadBalancerClass: vpn}", internal] {
         proxy.apply(&values(yaml));
         assert_eq!(proxy.get("web/").await, "");
     }
@@ -164,4 +180,26 @@ async fn an_ingress_that_is_enabled_again_publishes_no_route_by_itself() {
     proxy.base += &(ingress("i", "ingress/ b", "") + &site());
     proxy.apply("- {kind: Namespace, name: kube-system, metadata: {creationTimestamp: '1960-01-01T00:00:00Z'}}\n");
     proxy.check(&[("web/", "404 Not"), ("ingress/", "<b>")]).await;
+}
+
+#[tokio::test]
+async fn the_chart_chooses_among_the_ingresses_that_are_meant_for_traefik() {
+    let mut proxy = Proxy::of_new_cluster().await;
+    proxy.base += &ingress("named", "named/ a", "ingressClassName: traefik");
+    proxy.base += &ingress("own", "own/ b", "ingressClassName: skiff");
+    for (choice, expected) in [
+        ("enabled: false", "404 Not"),
+        ("enabled: true", "<a>"),
+        ("ingressClass: public", "404 Not"),
+        ("ingressClass: traefik", "<a>"),
+        ("namespaces: [shop]", "404 Not"),
+        ("namespaces: [shop, default]", "<a>"),
+        ("labelSelector: publish=yes", "404 Not"),
+        ("labelSelector: publish!=no", "<a>"),
+        ("labelSelector: '=('", "404 Not"),
+    ] {
+        proxy.apply(&values(&format!("providers: {{kubernetesIngress: {{{choice}}}}}")));
+        proxy.check(&[("named/", expected), ("own/", "<b>")]).await;
+    }
+    proxy.warned("named NotServed: providers.kubernetesIngress.labelSelector in the HelmChartConfig").await;
 }

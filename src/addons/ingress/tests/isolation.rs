@@ -66,3 +66,14 @@ async fn closed_pods_are_not_reached_by_their_addresses() {
     proxy.check(&[("pod/", "503 Service"), ("mapped/", "503 Service"), ("service/", "503 Service")]).await;
     proxy.warned("Service 203.0.113.1: 203.0.113.1:80 leads to pods").await;
 }
+
+#[tokio::test]
+async fn only_the_namespace_of_traefik_has_the_rights_of_its_pod() {
+    let mut proxy = with_database().await;
+    proxy.base += "- {kind: Namespace, name: kube-system}\n";
+    proxy.base += "- {kind: Service, name: kube-system/shared, spec: {type: ExternalName, externalName: db.b.svc}}\n";
+    proxy.base += &ingress("kube-system/shared", "shared/ shared", "");
+    let traefik = "namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/name: traefik}}";
+    proxy.apply(&policy(&format!("ingress: [{{from: [{{{traefik}}}]}}]")));
+    proxy.check(&[("shared/", "<db>"), ("name/", "503 Service")]).await;
+}

@@ -1,5 +1,6 @@
 //! IngressRoutes and IngressRouteTCPs. The check `homelab/answers-as-traefik-does` compares many more requests.
 
+use super::auth::{login, users};
 use super::guards::{annotated, get_with_tls};
 use super::*;
 
@@ -241,4 +242,43 @@ async fn https_answers_404_where_all_routes_are_for_plain_http() {
         proxy.check(&[("web/", "<a>")]).await;
         assert!(get_with_tls(&proxy, "web/").await.contains("404 Not"));
     }
+}
+
+#[tokio::test]
+async fn the_higher_priority_wins_among_ingresses_whatever_their_hosts_and_paths() {
+    let ranked = |name: &str, line: &str, priority: i64| {
+        annotated(name, line, &format!("traefik.ingress.kubernetes.io/router.priority: '{priority}'"))
+    };
+    let mut proxy = Proxy::of_new_cluster().await;
+    for (first, second, expected) in [
+        (ranked("x", "a.web/ a", 1), ranked("y", "a.web/admin b", 2), "<b>"),
+        (ranked("x", "a.web/ a", 2), ranked("y", "a.web/admin b", 1), "<a>"),
+        (ingress("x", "a.web/ a", ""), ranked("y", "a.web/admin b", 20), "<a>"),
+        (ranked("x", "=a.web/admin a", 100), ranked("y", "a.web/ b", 200), "<b>"),
+        (ingress("x", "a.web/admin a", ""), ranked("y", "a.web/admin b", 200), "<b>"),
+        (ranked("x", "a.web/admin a", 1), ingress("y", "a.web/admin b", ""), "<b>"),
+        (ranked("x", "a.web/ a", 100), ranked("y", "*.web/admin b", 200), "<b>"),
+        (ranked("x", "a.web/ a", 100), ranked("y", "/admin b", 200), "<b>"),
+        (ranked("x", "a.web/ a", 100), ranked("y", "/admin b", 50), "<a>"),
+        (ingress("x", "a.web/ a", ""), ranked("tenant/y", "/admin b", 200), "<a>"),
+    ] {
+        proxy.apply(&format!("{first}{second}"));
+        let response = proxy.get("a.web/admin").await;
+        assert!(response.contains(expected), "{first}{second}{response}");
+    }
+
+    // Without a priority, Traefik's rule for a wildcard is the longer one.
+    let guarded =
+        annotated("y", "*.web/admin b", "traefik.ingress.kubernetes.io/router.middlewares: default-lan@kubernetescrd");
+    proxy.apply(&(ingress("x", "application.web/ a", "") + &guarded + &middleware("lan", LAN)));
+    proxy.check(&[("application.web/admin", "403 Forbidden"), ("application.web/", "<a>")]).await;
+}
+
+#[tokio::test]
+async fn a_user_who_stands_twice_in_a_password_file_has_the_later_password() {
+    let mut proxy = Proxy::of_new_cluster().await;
+    proxy.base +=
+        &(users("file", "users", "ann:{PLAIN}old\nann:{PLAIN}new") + &middleware("ask", "basicAuth: {secret: file}"));
+    proxy.apply(&route("r", "Host(`web`)", "a", "middlewares: [{name: ask}]", ""));
+    proxy.check(&[(&login("web/", "ann:old"), "401 Unauthorized"), (&login("web/", "ann:new"), "<a>")]).await;
 }

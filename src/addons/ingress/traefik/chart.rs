@@ -8,8 +8,9 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::CHART_NAMESPACE;
-use super::values::Values;
+use super::selection::IngressSelection;
+use super::values::{Values, merge};
+use super::{CHART_NAMESPACE, harmless};
 use crate::settings::{boolean, list, networks};
 use skiff_client::Snapshot;
 use skiff_object::codec::yaml;
@@ -20,39 +21,6 @@ pub const WEB: &str = "web";
 pub const WEBSECURE: &str = "websecure";
 const ENTRY_POINTS_MAX: usize = 100;
 
-/// These values are about Traefik's pod, or ask for what skiff does anyway.
-const IRRELEVANT: &[&str] = &[
-    "affinity",
-    "core.defaultrulesyntax",
-    "deployment",
-    "global",
-    "image",
-    "ingressclass",
-    "log",
-    "logs",
-    "nodeselector",
-    "persistence",
-    "poddisruptionbudget",
-    "podsecuritycontext",
-    "priorityclassname",
-    "providers.kubernetescrd.allowemptyservices",
-    "providers.kubernetescrd.allowexternalnameservices",
-    "providers.kubernetesgateway.enabled",
-    "providers.kubernetesingress.allowemptyservices",
-    "providers.kubernetesingress.allowexternalnameservices",
-    "providers.kubernetesingress.publishedservice",
-    "rbac",
-    "resources",
-    "securitycontext",
-    "service.ipfamilypolicy",
-    "service.spec.externaltrafficpolicy",
-    "service.spec.ipfamilypolicy",
-    "tolerations",
-    "topologyspreadconstraints",
-    "updatestrategy",
-];
-/// A value of an entry point with one of these words may keep clients out.
-const GUARD_WORDS: [&str; 4] = ["middleware", "tls.options", "hostip", "address"];
 /// These values keep Traefik from some of its resources.
 const SELECTIONS: [&str; 3] =
     ["providers.kubernetescrd.enabled", "providers.kubernetescrd.namespaces", "providers.kubernetescrd.labelselector"];
@@ -80,6 +48,9 @@ pub struct Chart {
     pub has_no_balancer: bool,
     /// Ingresses may name this class in place of `traefik`.
     pub ingress_class: Option<String>,
+    pub ingresses: IngressSelection,
+    pub refuses_external_names_of_ingresses: bool,
+    pub refuses_external_names_of_routes: bool,
     /// Custom resources have to name this class.
     pub resource_class: Option<String>,
     /// This value chooses among the custom resources in a way that skiff does not follow.
@@ -124,26 +95,40 @@ pub struct Redirection {
 impl Chart {
     /// Also returns the names of the values that have no effect. Fails if the values cannot be read.
     pub fn read(snap: &Snapshot, config: &ObjectRef) -> Result<(Self, Vec<String>), String> {
+        let mut tree = Tree::Null;
+        documents(snap, &config.tree())?.into_iter().filter(Tree::is_object).for_each(|it| merge(&mut tree, it));
+
         let mut chart = Self::default();
-        let mut values = Values::default();
-        for mut document in documents(snap, &config.tree())? {
-            for (name, specs) in [("tlsOptions", &mut chart.tls_options), ("tlsStore", &mut chart.tls_stores)] {
-                let listed = document.unset(name).unwrap_or_default();
-                let entries = listed.as_object().into_iter().flatten();
-                specs.extend(entries.map(|(name, spec)| (name.as_str().to_owned(), spec.clone())));
-            }
-            values.add(document);
+        for (name, specs) in [("tlsOptions", &mut chart.tls_options), ("tlsStore", &mut chart.tls_stores)] {
+            let listed = tree.unset(name).unwrap_or_default();
+            let entries = listed.as_object().into_iter().flatten().filter(|(_, spec)| !spec.is_null());
+            specs.extend(entries.map(|(name, spec)| (name.as_str().to_owned(), spec.clone())));
         }
 
+        let mut values = Values::of(tree);
         let is_on_host = values.take_parsed("hostnetwork", boolean).unwrap_or(false);
         chart.read_service(&mut values, is_on_host);
         chart.read_providers(&mut values);
         chart.read_entry_points(&mut values, is_on_host)?;
 
-        let is_below =
-            |key: &str, start: &str| key.strip_prefix(start).is_some_and(|it| it.is_empty() || it.starts_with('.'));
-        values.discard(|key| IRRELEVANT.iter().any(|start| is_below(key, start)));
+        harmless::discard_irrelevant(&mut values);
+        chart.close_for_unknown(&values);
         Ok((chart, values.rest().map(|(_, name)| name.to_owned()).collect()))
+    }
+
+    /// Closes all entry points if a value may keep clients from any of them. Those of one port or of the custom
+    /// resources have closed only these.
+    fn close_for_unknown(&mut self, values: &Values) {
+        let is_placed = |key: &str| key.starts_with("ports.") || SELECTIONS.contains(&key);
+        let Some((_, name)) = values.rest().find(|(key, _)| !is_placed(key) && !harmless::is_harmless(key)) else {
+            return;
+        };
+        for usual in [WEB, WEBSECURE] {
+            self.entry_points.entry(usual.to_owned()).or_default();
+        }
+        for entry_point in self.entry_points.values_mut() {
+            entry_point.closed_by.get_or_insert_with(|| name.to_owned());
+        }
     }
 
     fn read_service(&mut self, values: &mut Values, is_on_host: bool) {
@@ -153,17 +138,17 @@ impl Chart {
         self.pool = POOLS.map(|key| values.take(key)).into_iter().flatten().next();
 
         // An invalid list admits nobody.
-        let ranges = SOURCE_RANGES.into_iter().find(|key| values.rest().any(|(known, _)| known == *key));
+        let ranges = SOURCE_RANGES.into_iter().find(|key| values.has(key));
         self.source_ranges = ranges.map(|key| values.take_parsed(key, networks).unwrap_or_default());
 
         let kind = values.take("service.type").or(values.take("service.spec.type"));
         let has_service = values.take_parsed("service.enabled", boolean).unwrap_or(true);
-        let has = |key: &str| values.rest().any(|(known, _)| known == key);
+        let has = |key: &str| values.has(key);
         let uses_host =
             is_on_host || has("service.externalips") || (has("ports.web.hostport") && has("ports.websecure.hostport"));
-        self.is_internal = (!has_service || kind.as_deref() == Some("ClusterIP")) && !uses_host;
-
+        // A load balancer with a class is often that of a VPN, so the addresses of the nodes must not lead past it.
         let has_class = has("service.loadbalancerclass") || has("service.spec.loadbalancerclass");
+        self.is_internal = (!has_service || has_class || kind.as_deref() == Some("ClusterIP")) && !uses_host;
         self.has_no_balancer = !has_service || has_class || kind.is_some_and(|kind| kind != "LoadBalancer");
     }
 
@@ -173,11 +158,17 @@ impl Chart {
         self.skips_verification = is_on(values, "serverstransport.insecureskipverify");
         self.has_access_log = is_on(values, "logs.access.enabled") | is_on(values, "accesslog");
         self.resource_class = values.take("providers.kubernetescrd.ingressclass");
-        self.ingress_class =
-            values.take("providers.kubernetesingress.ingressclass").or(values.take("ingressclass.name"));
+        let default_class = values.take("ingressclass.name");
+        self.ingresses = IngressSelection::read(values, default_class.as_deref());
+        self.ingress_class = self.ingresses.class().map(str::to_owned).or(default_class);
 
-        for key in ["providers.kubernetescrd.enabled", "providers.kubernetesingress.enabled"] {
-            values.take_parsed(key, |text| boolean(text)?.then_some(()).ok_or("true"));
+        let is_off = |values: &mut Values, key| values.take_parsed(key, boolean) == Some(false);
+        self.refuses_external_names_of_routes = is_off(values, "providers.kubernetescrd.allowexternalnameservices");
+        self.refuses_external_names_of_ingresses =
+            is_off(values, "providers.kubernetesingress.allowexternalnameservices");
+
+        for provider in ["kubernetescrd.enabled", "kubernetescrd", "kubernetesingress", "kubernetesgateway"] {
+            values.take_parsed(&format!("providers.{provider}"), |text| boolean(text)?.then_some(()).ok_or("true"));
         }
         self.unknown_selection =
             values.rest().find(|(key, _)| SELECTIONS.contains(key)).map(|(_, name)| name.to_owned());
@@ -240,6 +231,8 @@ impl Keys<'_> {
         let is_usual = matches!(self.name, WEB | WEBSECURE);
         let is_exposed = self.flag("expose").or(self.flag("expose.default")).unwrap_or(is_usual);
         let listening = self.port("port").or(self.port("address"));
+        let any_host = |text: &str| text.parse::<IpAddr>().ok().filter(IpAddr::is_unspecified).ok_or(());
+        self.values.take_parsed(&self.key("hostip"), any_host);
         let of_service = self.port("exposedport").or(listening.filter(|_| !is_usual)).filter(|_| is_exposed);
         let of_host = self.port("hostport").or(listening.filter(|_| is_on_host));
 
@@ -263,8 +256,7 @@ impl Keys<'_> {
         };
 
         let start = self.key("");
-        let mut rest = self.values.rest().filter_map(|(key, name)| Some((key.strip_prefix(&start)?, name)));
-        let guard = rest.find(|(key, _)| GUARD_WORDS.iter().any(|word| key.contains(word)));
+        let guard = self.values.rest().find(|(key, _)| key.starts_with(&start) && !harmless::is_harmless(key));
         let is_hidden = is_usual && !is_exposed && of_host.is_none();
         entry_point.closed_by = guard.map(|(_, name)| name.to_owned()).or(is_hidden.then(|| self.key("expose")));
         entry_point
@@ -273,9 +265,10 @@ impl Keys<'_> {
     fn redirection(&mut self) -> Option<Redirection> {
         let to = ["redirections.entrypoint.to", "redirectto.port", "redirectto"].map(|rest| self.text(rest));
         let is_permanent = self.flag("redirections.entrypoint.permanent").or(self.flag("redirectto.permanent"));
+        let scheme = self.text("redirections.entrypoint.scheme").or(self.text("redirectto.scheme"));
         Some(Redirection {
             to: to.into_iter().flatten().next()?.to_ascii_lowercase(),
-            scheme: self.text("redirections.entrypoint.scheme").unwrap_or_else(|| "https".into()),
+            scheme: scheme.unwrap_or_else(|| "https".into()),
             is_permanent: is_permanent.unwrap_or(true),
         })
     }

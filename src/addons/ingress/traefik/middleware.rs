@@ -154,7 +154,12 @@ pub struct ErrorPages {
 impl Middleware {
     /// Returns whether it keeps some clients out.
     pub(crate) fn is_guard(&self) -> bool {
-        self.authenticates() || matches!(self, Self::AllowList(_))
+        match self {
+            Self::AllowList(_) | Self::BasicAuth(_) | Self::ForwardAuth(_) => true,
+            // It delays every client alike.
+            Self::RateLimit(_) => false,
+            Self::Redirect(_) | Self::Path(_) | Self::Headers(_) | Self::Compress(_) | Self::Errors(_) => false,
+        }
     }
 
     pub(crate) fn authenticates(&self) -> bool {

@@ -3,25 +3,28 @@
 //! These are input formats. `translate/routers` turns them into the one routing table.
 
 pub(crate) mod chart;
+mod harmless;
 mod installations;
 pub(crate) mod matcher;
 pub(crate) mod middleware;
+pub(crate) mod selection;
 pub(crate) mod state;
 pub(crate) mod syntax;
 pub mod takeover;
 mod values;
 
+use crate::rule::Source;
 use skiff_client::Snapshot;
 use skiff_object::Kind;
 
 pub(crate) use installations::may_reveal_traefik;
 pub use installations::{CONTROLLER, INSTALLATION_KINDS, is_traefik_image};
-pub use state::held_routes;
+pub use state::{Restrictions, held_routes, new_restrictions};
 
 /// The class of k3s.
 pub const CLASS: &str = "traefik";
 /// k3s installs the chart here.
-pub(crate) const CHART_NAMESPACE: &str = "kube-system";
+pub const CHART_NAMESPACE: &str = "kube-system";
 pub static CHART: Kind = Kind::fixed("helm.cattle.io", "v1", "HelmChart", "helmcharts", true);
 pub static CHART_CONFIG: Kind = Kind::fixed("helm.cattle.io", "v1", "HelmChartConfig", "helmchartconfigs", true);
 
@@ -78,6 +81,18 @@ pub fn route_kinds() -> impl Iterator<Item = &'static Kind> {
 
 pub(crate) fn is_resource(kind: &Kind) -> bool {
     kind.group == GROUP || kind.group == OLD_GROUP
+}
+
+/// Returns whether `source` is in the old group, and the present group has an object of its name. kubectl leaves such
+/// an object behind when a file changes its `apiVersion`.
+pub(crate) fn is_superseded(snap: &Snapshot, source: &Source) -> bool {
+    let key = source.object.key();
+    let is_successor = |kind: &&Kind| kind.group == GROUP && kind.kind == source.kind.kind;
+    source.kind.group == OLD_GROUP
+        && KINDS
+            .into_iter()
+            .filter(is_successor)
+            .any(|kind| snap.object(&kind.key(key.namespace(), key.name())).is_some())
 }
 
 /// Returns whether every resource that `snap` has a definition of has been listed.

@@ -177,6 +177,40 @@ pub fn held_routes(snap: &Snapshot) -> Option<(Vec<String>, String)> {
     state.why_held().filter(|_| !names.is_empty()).map(|why| (names, why))
 }
 
+/// What the values of the chart keep from clients under this version, and not under the running one.
+#[derive(Default)]
+pub struct Restrictions {
+    /// This value is not understood, and so closes an entry point.
+    pub unknown_value: Option<String>,
+    /// The values that take effect, each with its consequence.
+    pub followed: Vec<&'static str>,
+}
+
+/// `snap` has the packaged IngressClass, the HelmChartConfig and the Secrets of its values.
+pub fn new_restrictions(snap: &Snapshot) -> Restrictions {
+    let State { has_served, chart: running, .. } = State::of(snap);
+    let config = snap.object(&CHART_CONFIG.key(CHART_NAMESPACE, super::CLASS)).filter(|_| has_served);
+    let Some((chart, _)) = config.and_then(|config| Chart::read(snap, config).ok()) else {
+        return Restrictions::default();
+    };
+
+    let is_open = |name: &str| running.entry_points.get(name).is_none_or(|it| it.closed_by.is_none());
+    let mut open_so_far = chart.entry_points.iter().filter(|(name, _)| is_open(name));
+    let refusals = |it: &Chart| (it.refuses_external_names_of_ingresses, it.refuses_external_names_of_routes);
+    let changes = [
+        (
+            chart.ingresses != running.ingresses,
+            "providers.kubernetesIngress will unpublish the Ingresses that it excludes",
+        ),
+        (chart.is_internal && !running.is_internal, "with these values of service, the ingress will answer only pods"),
+        (refusals(&chart) != refusals(&running), "allowExternalNameServices will close the routes to ExternalNames"),
+    ];
+    Restrictions {
+        unknown_value: open_so_far.find_map(|(_, it)| it.closed_by.clone()),
+        followed: changes.into_iter().filter_map(|(is_new, change)| is_new.then_some(change)).collect(),
+    }
+}
+
 pub fn how_to_agree() -> String {
     format!(
         "skiff has not served Traefik's resources here so far, and they may be private. To serve them all, run: \

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use crate::settings::boolean;
 use skiff_object::{Tree, TreePath};
 
 /// These lists have flags of Traefik itself.
 const ARGUMENTS: [&str; 2] = ["globalArguments", "additionalArguments"];
+/// Traefik joins the values of a repeated flag of these.
+const LISTS: [&str; 3] = [".middlewares", ".trustedips", ".namespaces"];
+/// `null` removes the chart's default, which turns these off.
+const SWITCHES: [&str; 3] = [".enabled", ".expose", ".expose.default"];
 
 /// The settings that nobody has taken yet, by keys in lower case.
 #[derive(Default)]
@@ -18,22 +23,32 @@ struct Value {
 }
 
 impl Values {
-    /// Later values replace earlier ones.
-    pub fn add(&mut self, mut values: Tree) {
-        let arguments = ARGUMENTS.map(|name| values.unset(name).unwrap_or_default());
-        let variables = values.unset("env").unwrap_or_default();
-        self.add_tree("", &values);
+    pub fn of(mut tree: Tree) -> Self {
+        let arguments = ARGUMENTS.map(|name| tree.unset(name).unwrap_or_default());
+        let variables = tree.unset("env").unwrap_or_default();
+        let mut values = Self::default();
 
+        // They come first, so that they replace no value and no argument.
+        for variable in variables.as_array().into_iter().flatten() {
+            if let Some(name) = variable.text("name").strip_prefix("TRAEFIK_") {
+                values.insert(&name.replace('_', "."), split(variable.text("value")));
+            }
+        }
+        values.add_tree("", &tree);
         for argument in arguments.iter().filter_map(Tree::as_array).flatten().filter_map(Tree::as_str) {
             let argument = argument.trim().trim_start_matches('-');
             let (name, value) = argument.split_once('=').unwrap_or((argument, "true"));
-            self.insert(name, split(value));
+            values.insert(name, split(value));
         }
-        for variable in variables.as_array().into_iter().flatten() {
-            if let Some(name) = variable.text("name").strip_prefix("TRAEFIK_") {
-                self.insert(&name.replace('_', "."), split(variable.text("value")));
-            }
-        }
+        values
+    }
+
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
+    pub(crate) fn is_false(&self, key: &str) -> bool {
+        self.0.get(key).is_some_and(|value| boolean(&value.items.join(",")) == Ok(false))
     }
 
     pub(crate) fn take_list(&mut self, key: &str) -> Option<Vec<String>> {
@@ -67,6 +82,10 @@ impl Values {
 
     fn add_tree(&mut self, name: &str, tree: &Tree) {
         match tree {
+            Tree::Null if name.strip_prefix("ports.").is_some_and(|port| !port.contains('.')) => {
+                self.insert(&format!("{name}.expose"), vec!["false".into()]);
+            }
+            Tree::Null if SWITCHES.iter().any(|end| name.ends_with(end)) => self.insert(name, vec!["false".into()]),
             Tree::Null => (),
             Tree::Object(map) => {
                 let dot = if name.is_empty() { "" } else { "." };
@@ -85,11 +104,26 @@ impl Values {
         }
 
         items.retain(|item| !item.is_empty());
-        if items.is_empty() {
-            self.0.remove(&key);
-        } else {
+        let earlier = self.0.remove(&key).filter(|_| LISTS.iter().any(|end| key.ends_with(end)));
+        items.splice(..0, earlier.into_iter().flat_map(|earlier| earlier.items));
+        if !items.is_empty() {
             self.0.insert(key, Value { name: name.to_owned(), items });
         }
+    }
+}
+
+/// Adds a later file of values as Helm does: maps are merged, and everything else is replaced.
+pub fn merge(earlier: &mut Tree, later: Tree) {
+    match (earlier, later) {
+        (Tree::Object(earlier), Tree::Object(later)) => {
+            for (key, value) in later {
+                match earlier.get_mut(key.as_str()) {
+                    Some(known) => merge(known, value),
+                    None => _ = earlier.insert(key, value),
+                }
+            }
+        }
+        (earlier, later) => *earlier = later,
     }
 }
 

@@ -167,7 +167,9 @@ impl Translator<'_> {
 fn read_users(secret: &ObjectRef, secret_type: SecretType) -> Result<Users, &'static str> {
     let tree = secret.tree();
     let mut hashes: HashMap<String, String> = match secret_type {
-        SecretType::File => htpasswd::parse(&tree.at("data.auth").and_then(decode).ok_or("the key auth is missing")?),
+        SecretType::File => {
+            htpasswd::parse(&tree.at("data.auth").and_then(decode).ok_or("the key auth is missing")?).rev().collect()
+        }
         SecretType::Traefik if tree.text("type") == "kubernetes.io/basic-auth" => {
             let [user, password] = ["data.username", "data.password"].map(|key| tree.at(key).and_then(decode));
             let (user, password) = user.zip(password).ok_or("username or password is missing")?;
@@ -175,7 +177,7 @@ fn read_users(secret: &ObjectRef, secret_type: SecretType) -> Result<Users, &'st
         }
         SecretType::Traefik => {
             let only = tree.map("data").filter(|data| data.len() == 1).and_then(|data| data.values().next());
-            htpasswd::parse(&only.and_then(decode).ok_or("it must have exactly one key")?)
+            htpasswd::parse(&only.and_then(decode).ok_or("it must have exactly one key")?).collect()
         }
         SecretType::Map => {
             let entries = tree.map("data").into_iter().flatten();

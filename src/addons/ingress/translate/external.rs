@@ -33,7 +33,13 @@ impl Translator<'_> {
     ) -> Result<Arc<Upstream>, Problem> {
         let key = SERVICE.key(namespace, name);
         let service = self.inputs.services.get::<Service>(&key);
-        let is_host = |service: &&Service| service.is_external_name() && self.out.table.settings.allows_external_names;
+        let chart = &self.routers.state.chart;
+        let is_refused = match crate::traefik::is_resource(source.kind) {
+            true => chart.refuses_external_names_of_routes,
+            false => chart.refuses_external_names_of_ingresses,
+        };
+        let is_allowed = self.out.table.settings.allows_external_names && !is_refused;
+        let is_host = |service: &&Service| service.is_external_name() && is_allowed;
         let Some(service) = service.as_deref().filter(is_host) else {
             return self.upstream_of(key, service.as_deref(), port, protocol);
         };

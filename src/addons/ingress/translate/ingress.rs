@@ -45,6 +45,8 @@ enum Share {
     Scheme(&'static str),
     /// Those that no other Ingress has the path for.
     Rest,
+    /// Those for which it has the higher priority. An older Ingress of its namespace has the same path.
+    ByPriority,
 }
 
 impl Served {
@@ -56,7 +58,7 @@ impl Served {
 impl Share {
     fn restrict(self, route: &mut Route) {
         route.precedence[2] = match self {
-            Self::Rest => 0,
+            Self::Rest | Self::ByPriority => 0,
             Self::All => 1,
             Self::Scheme(scheme) => {
                 // The proxy sets this header before it chooses a route.
@@ -120,7 +122,8 @@ impl Translator<'_> {
         for source in sources {
             let Some(class) = ingress_class::serving_class(&source.object, &classes, &state) else {
                 // Nodes record no warnings.
-                let problem = self.inputs.addresses.and_then(|_| ingress_class::why_unserved(&source.object, &classes));
+                let problem =
+                    self.inputs.addresses.and_then(|_| ingress_class::why_unserved(&source.object, &classes, &state));
                 problem.into_iter().for_each(|problem| self.warn(&source, problem));
                 continue;
             };
@@ -248,7 +251,7 @@ impl Translator<'_> {
             let filters = self.ingress_filters(source, &options, host, has_tls || options.is_passthrough);
             for path in rule.http.iter().flat_map(|http| &http.paths) {
                 let description = describe(host, path);
-                let Some(share) = self.claim_path(source, &description, options.entry_points, claims) else { continue };
+                let Some(share) = self.claim_path(source, &description, &options, claims) else { continue };
                 let canary = self.take_canary(source, &description);
                 let mut filters = filters.clone();
                 // A certificate authority has no password. A canary would get these requests without one, too.
@@ -273,6 +276,9 @@ impl Translator<'_> {
                         .for_each(|port| port.routers.add(host, route.clone()));
                 }
                 share.restrict(&mut route);
+                if options.priority.is_some() || matches!(share, Share::ByPriority) || route.rule.has_guards() {
+                    self.rank(host, path, &options, &route, share);
+                }
                 self.add_ingress_route(host, route, &options);
             }
             if let Some(backend) = &spec.default_backend {
@@ -336,7 +342,8 @@ impl Translator<'_> {
     }
 
     /// As [`Self::claim`]. With Traefik, a namespace often has the same path once for each entry point.
-    fn claim_path(&mut self, source: &Source, path: &str, wanted: EntryPoints, claims: &mut Claims) -> Option<Share> {
+    fn claim_path(&mut self, source: &Source, path: &str, options: &Options, claims: &mut Claims) -> Option<Share> {
+        let wanted = options.entry_points;
         if matches!(wanted, EntryPoints::Further | EntryPoints::Unknown) {
             return Some(Share::Rest);
         }
@@ -355,6 +362,9 @@ impl Translator<'_> {
             _ if owner.object.key() == source.object.key() => return Some(Share::All),
             (EntryPoints::Web, EntryPoints::WebSecure | EntryPoints::Both) if is_same_namespace => "https",
             (EntryPoints::WebSecure, EntryPoints::Web) if is_same_namespace => "http",
+            _ if is_same_namespace && (options.priority.is_some() || traefik::has_priority(owner)) => {
+                return Some(Share::ByPriority);
+            }
             _ => {
                 self.warn(source, Problem("Conflict", format!("{path} is already served by {owner}")));
                 return None;
@@ -392,13 +402,19 @@ impl Translator<'_> {
             PathMatch::prefix(&path.path)
         };
 
-        // Among Ingresses, a path with a priority counts as if it had the length that gives this priority.
+        // Everybody may lower the priority of their own path.
         let usual = traefik::priority(host, path);
-        let wanted = options.priority.filter(|_| !host.is_empty() && self.owns_host(&rule.source, host));
+        let wanted =
+            options.priority.filter(|it| *it < usual || (!host.is_empty() && self.owns_host(&rule.source, host)));
         let priority = wanted.unwrap_or(usual);
-        let length = usize::try_from((length as i64).saturating_add(priority.saturating_sub(usual)).max(0));
 
-        let precedence = [1 + usize::from(is_exact), length.unwrap_or(usize::MAX), 0, 0, 0];
+        let rank = |number: i64| usize::try_from(number.max(1)).unwrap_or(usize::MAX);
+        let precedence = match wanted {
+            None => [1 + usize::from(is_exact), length, 0, 0, 0],
+            // It follows all usual paths, and `rank` lifts it above those with a still lower priority.
+            Some(wanted) if wanted < usual => [0, rank(wanted), 0, 0, 0],
+            Some(wanted) => [1 + usize::from(is_exact), length.saturating_add(rank(wanted - usual)), 0, 0, 0],
+        };
         let mut route = Route { path: matched, precedence, priority, ..Route::fallback(rule) };
         self.guard_spellings(&mut route);
         if let (Some(loose_path), PathMatch::Prefix(_)) = (&mut route.loose_path, &route.path)
@@ -407,6 +423,20 @@ impl Translator<'_> {
             *loose_path = LooseMatch::start(&start);
         }
         route
+    }
+
+    /// Lets a route win by Traefik's priority, where Kubernetes' order of hosts and paths would choose another.
+    fn rank(&mut self, host: &str, path: &IngressPath, options: &Options, route: &Route, share: Share) {
+        if host.is_empty() || host.starts_with('*') {
+            if options.priority.is_some() || options.dialect == Dialect::Traefik {
+                let priority = options.priority.unwrap_or_else(|| traefik::priority_of_pattern(host, path));
+                self.out.table.ranked_patterns.add(host, Route { priority, ..route.clone() });
+            }
+        } else if (options.priority.is_some() || matches!(share, Share::ByPriority))
+            && self.owns_host(&route.rule.source, host)
+        {
+            self.out.table.ranked_ingresses.add(host, route.clone());
+        }
     }
 
     fn add_ingress_route(&mut self, host: &str, route: Route, options: &Options) {
@@ -480,7 +510,7 @@ impl Translator<'_> {
 
         let mut policy = options.policy.clone();
         let upstream = self.ingress_upstream(source, to, protocol);
-        let upstream = upstream.map(|upstream| self.through_transport(source, &service, upstream, &mut policy));
+        let upstream = upstream.and_then(|upstream| self.through_transport(source, &service, upstream, &mut policy));
         let upstream = upstream.map_err(|problem| {
             if answers_itself {
                 self.remark(source, problem)

@@ -33,6 +33,18 @@ pub fn serving_class<'c>(
     classes: &'c [ObjectView<IngressClass>],
     state: &State,
 ) -> Option<&'c str> {
+    class_in_charge(ingress, classes, state).filter(|_| excluded_by(ingress, state).is_none())
+}
+
+/// Returns the value of Traefik's chart that excludes an Ingress. It has no say over one that names a class of skiff.
+fn excluded_by(ingress: &ObjectRef, state: &State) -> Option<&'static str> {
+    let is_defaulted = |name: &str| name == CLASS && ingress.meta().annotation(DEFAULTED_ANNOTATION).is_some();
+    let written = class_name(ingress).filter(|name| !is_defaulted(name));
+    let is_for_traefik = written.as_deref().is_none_or(|name| is_of_k3s(name, state));
+    state.chart.ingresses.excluded_by(ingress, written.as_deref()).filter(|_| is_for_traefik)
+}
+
+fn class_in_charge<'c>(ingress: &ObjectRef, classes: &'c [ObjectView<IngressClass>], state: &State) -> Option<&'c str> {
     let name = class_name(ingress);
     if let Some(class) = classes.iter().find(|class| Some(class.name()) == name.as_deref()) {
         return is_own(class).then(|| class.name());
@@ -80,7 +92,13 @@ pub fn missing_class(name: &str) -> String {
 }
 
 /// The warning for an Ingress that skiff does not serve. `None` if another controller seems to.
-pub fn why_unserved(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>]) -> Option<Problem> {
+pub fn why_unserved(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>], state: &State) -> Option<Problem> {
+    if let Some(value) = class_in_charge(ingress, classes, state).and(excluded_by(ingress, state)) {
+        let message =
+            format!("providers.kubernetesIngress.{value} in the HelmChartConfig {TRAEFIK} excludes this Ingress");
+        return Some(Problem("NotServed", message));
+    }
+
     let name = class_name(ingress);
     let exists = |name: &str| classes.iter().any(|class| class.name() == name);
     let is_claimed = name.as_deref().map_or_else(|| classes.iter().any(is_default), exists);

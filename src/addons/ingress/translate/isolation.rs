@@ -12,6 +12,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::kind::NAMESPACE;
+use skiff_object::view::ingress::TRAEFIK_LABELS;
 use skiff_object::view::{
     IntOrPercent, LabelSelector, NetworkPolicy, Pod, PolicyPeer, PolicyPort, PolicyRule, Service, ServicePort,
     servicelb,
@@ -22,6 +23,7 @@ use super::{Problem, Translator};
 use crate::closed::{ClosedAddresses, Restriction};
 use crate::rule::{Source, Upstream};
 use crate::settings::contains;
+use crate::traefik::CHART_NAMESPACE;
 
 /// The pod network, as one node or the controller knows it.
 #[derive(Clone, Copy)]
@@ -50,6 +52,14 @@ struct Target<'a> {
     labels: &'a StringMap,
     number: Option<u16>,
     name: &'a str,
+}
+
+/// The pods that connect, by their labels.
+#[derive(Clone, Copy)]
+struct Client<'a> {
+    namespace: &'a StringMap,
+    /// `None` stands for all pods of the namespace.
+    pod: Option<&'a StringMap>,
 }
 
 impl Translator<'_> {
@@ -126,8 +136,10 @@ impl Translator<'_> {
         let mut target = Target::of_service(key.namespace(), &selector, port);
         target.number = number.or(target.number.filter(|_| first.is_none()));
 
-        let client = policies.and_then(|snap| snap.object(&NAMESPACE.key("", source.namespace())));
-        self.is_open(&target, client.map(|namespace| &namespace.meta().labels))
+        let namespace = policies.and_then(|snap| snap.object(&NAMESPACE.key("", source.namespace())));
+        // What an administrator writes in Traefik's own namespace has the rights of Traefik's pod.
+        let pod = (source.namespace() == CHART_NAMESPACE).then(|| StringMap::from(TRAEFIK_LABELS));
+        self.is_open(&target, namespace.map(|it| Client { namespace: &it.meta().labels, pod: pod.as_ref() }))
     }
 
     /// Everything that the node's own rules translate to pods which are not open to all.
@@ -169,8 +181,8 @@ impl Translator<'_> {
         closed
     }
 
-    /// Whether all pods of the namespace with the labels `client` may connect, or without it, those of all namespaces.
-    fn is_open(&self, target: &Target<'_>, client: Option<&StringMap>) -> bool {
+    /// Whether `client` may connect, or without it, the pods of all namespaces.
+    fn is_open(&self, target: &Target<'_>, client: Option<Client<'_>>) -> bool {
         let Some(by_namespace) = &self.isolation.policies else { return false };
         let policies = || by_namespace.get(target.namespace).into_iter().flatten();
 
@@ -213,14 +225,16 @@ pub fn has_host_port(pod: &ObjectRef) -> bool {
     !spec.host_network && ports.any(|port| port.host_port != 0)
 }
 
-/// Whether a peer stands for all pods of the namespace with the labels `client`, or without it, for all pods.
-fn includes(peer: &PolicyPeer, client: Option<&StringMap>) -> bool {
+/// Whether a peer stands for `client`, or without it, for all pods.
+fn includes(peer: &PolicyPeer, client: Option<Client<'_>>) -> bool {
     if let Some(block) = &peer.ip_block {
         return block.cidr.ends_with("/0") && block.except.is_empty();
     }
-    let is_selected = |selector: &LabelSelector| client.map_or(selector.is_empty(), |labels| selector.matches(labels));
-    peer.pod_selector.as_ref().is_none_or(LabelSelector::is_empty)
-        && peer.namespace_selector.as_ref().is_some_and(is_selected)
+    let selects = |selector: &LabelSelector, labels: Option<&StringMap>| {
+        labels.map_or(selector.is_empty(), |labels| selector.matches(labels))
+    };
+    peer.pod_selector.as_ref().is_none_or(|selector| selects(selector, client.and_then(|it| it.pod)))
+        && peer.namespace_selector.as_ref().is_some_and(|selector| selects(selector, client.map(|it| it.namespace)))
 }
 
 /// Whether some pod with these labels, and any others, matches.

@@ -257,6 +257,7 @@ impl Translator<'_> {
             let prefix = kind.resource().prefix();
             sources.extend(self.inputs.routes.range(&prefix).map(|object| Source { kind, object: object.clone() }));
         }
+        sources.retain(|source| !crate::traefik::is_superseded(self.inputs.routes, source));
         sources.sort_by_key(|source| source.object.meta().creation_timestamp);
         sources
     }

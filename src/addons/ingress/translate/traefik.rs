@@ -140,14 +140,11 @@ impl Translator<'_> {
         service: &ServiceOptions,
         upstream: Arc<Upstream>,
         policy: &mut Policy,
-    ) -> Arc<Upstream> {
-        let Some(name) = service.transport.as_ref().filter(|_| self.routers.state.has_served) else {
-            return upstream;
-        };
-        self.with_transport(source, name, &upstream, policy).unwrap_or_else(|problem| {
-            self.remark(source, problem);
-            upstream
-        })
+    ) -> Result<Arc<Upstream>, Problem> {
+        match service.transport.as_ref().filter(|_| self.routers.state.has_served) {
+            Some(name) => self.with_transport(source, name, &upstream, policy),
+            None => Ok(upstream),
+        }
     }
 }
 
@@ -156,6 +153,17 @@ pub fn priority(host: &str, path: &IngressPath) -> i64 {
     let of_host = if host.is_empty() { 0 } else { "Host(``) && ".len() + host.len() };
     let matcher = if path.path_type == "Exact" { "Path(``)" } else { "PathPrefix(``)" };
     (of_host + matcher.len() + path.path.len()) as i64
+}
+
+/// Returns the priority of a path with a wildcard or no host. Traefik makes a longer rule of a wildcard.
+pub fn priority_of_pattern(host: &str, path: &IngressPath) -> i64 {
+    let Some(suffix) = host.strip_prefix('*') else { return priority(host, path) };
+    let of_host = "HostRegexp(`^[a-zA-Z0-9-]+$`) && ".len() + suffix.len() + suffix.matches('.').count();
+    of_host as i64 + priority("", path)
+}
+
+pub fn has_priority(ingress: &Source) -> bool {
+    ingress.object.meta().annotation(&format!("{PREFIX}router.priority")).is_some()
 }
 
 /// Traefik's rule. It does not know `appProtocol`, which says it better.

@@ -1,4 +1,5 @@
-//! Names the routes of Traefik that the built-in ingress could serve, and leaves unserved until somebody agrees.
+//! Names the routes of Traefik that the built-in ingress leaves unserved until somebody agrees, and the values of its
+//! chart that will restrict more after an upgrade.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,21 +12,37 @@ use skiff_admin as admin;
 use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
-use skiff_ingress::traefik::{INSTALLATION_KINDS, held_routes, route_kinds};
-use skiff_object::kind::INGRESS_CLASS;
-use skiff_object::{Kind, ObjectRef, Options, Reason, Timestamp, User};
+use skiff_ingress::traefik::{
+    CHART_CONFIG, CHART_NAMESPACE, CLASS, INSTALLATION_KINDS, Restrictions, held_routes, new_restrictions, route_kinds,
+};
+use skiff_object::kind::{INGRESS_CLASS, SECRET};
+use skiff_object::{Kind, ObjectRef, Options, Reason, Timestamp, TreePath, User};
 
 const ROUTES_NAMED_MAX: usize = 500;
 
-pub async fn check(config: &ServerConfig) -> Option<Finding> {
-    let kubeconfig = kubeconfig_of(config).filter(|_| config.components.has(&TRAEFIK))?;
+pub async fn check(config: &ServerConfig) -> Vec<Finding> {
+    let Some(kubeconfig) = kubeconfig_of(config).filter(|_| config.components.has(&TRAEFIK)) else { return Vec::new() };
     let reading = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig));
     let cluster = match reading.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(cluster) => cluster,
-        Err(error) => return Some(Finding::Warning(format!("cannot ask the server for Traefik's routes: {error:#}"))),
+        Err(error) => return vec![Finding::Warning(format!("cannot ask the server for Traefik's routes: {error:#}"))],
     };
 
-    let (routes, why) = held_routes(&cluster)?;
+    let Restrictions { unknown_value, followed } = new_restrictions(&cluster);
+    let closing = unknown_value.map(|value| {
+        Finding::Error(format!(
+            "the value {} of the HelmChartConfig {CLASS} may keep clients out, and the built-in ingress cannot follow \
+             it, so it would answer 503: remove the value, or run Traefik itself",
+            value.escape_debug()
+        ))
+    });
+    let changes =
+        followed.into_iter().map(|change| Finding::Warning(format!("in the HelmChartConfig {CLASS}, {change}")));
+    closing.into_iter().chain(changes).chain(held(&cluster)).collect()
+}
+
+fn held(cluster: &Snapshot) -> Option<Finding> {
+    let (routes, why) = held_routes(cluster)?;
     let named: String =
         routes.iter().take(ROUTES_NAMED_MAX).map(|route| format!("\n  {}", route.escape_debug())).collect();
     let more = if routes.len() > ROUTES_NAMED_MAX { "\n  and more" } else { "" };
@@ -35,17 +52,24 @@ pub async fn check(config: &ServerConfig) -> Option<Finding> {
 /// Reads the workloads only in a cluster that has routes.
 async fn read(kubeconfig: &Path) -> Result<Snapshot> {
     let client = Client::new(Arc::new(admin::connect(kubeconfig).await?), User::named(admin::USER, &[]), "skiff-check");
-    let mut objects = list(&client, route_kinds().collect()).await?;
+    let mut objects = list(&client, route_kinds().collect(), "").await?;
     if !objects.is_empty() {
-        objects.extend(list(&client, [&INSTALLATION_KINDS[..], &[&INGRESS_CLASS]].concat()).await?);
+        objects.extend(list(&client, INSTALLATION_KINDS.to_vec(), "").await?);
     }
+    objects.extend(list(&client, vec![&INGRESS_CLASS], "").await?);
+
+    let configs = list(&client, vec![&CHART_CONFIG], CHART_NAMESPACE).await?;
+    if configs.iter().any(|config| !config.tree().items("spec.valuesSecrets").is_empty()) {
+        objects.extend(list(&client, vec![&SECRET], CHART_NAMESPACE).await?);
+    }
+    objects.extend(configs);
     Ok(Snapshot::of(objects, Timestamp::UNIX_EPOCH))
 }
 
-async fn list(client: &Client, kinds: Vec<&Kind>) -> Result<Vec<ObjectRef>> {
+async fn list(client: &Client, kinds: Vec<&Kind>, namespace: &str) -> Result<Vec<ObjectRef>> {
     let mut objects = Vec::new();
     for kind in kinds {
-        match client.list(kind, "", Options::default()).await {
+        match client.list(kind, namespace, Options::default()).await {
             Ok(list) => objects.extend(list.items),
             // For a group that it lacks, a server answers in plain text, which has no reason.
             Err(status) if status.code() == Reason::NotFound.code() => (),

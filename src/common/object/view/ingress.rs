@@ -8,6 +8,9 @@ pub const CLASS: &str = "skiff";
 pub const CONTROLLER: &str = "skiff.io/ingress";
 /// The controller says here, on the packaged class, what it has decided about Traefik's formats.
 pub const STATE_ANNOTATION: &str = "traefik.skiff.io/state";
+/// The selector of Traefik's chart, for the release of k3s. NetworkPolicies name the built-in ingress with it.
+pub const TRAEFIK_LABELS: [(&str, &str); 2] =
+    [("app.kubernetes.io/name", "traefik"), ("app.kubernetes.io/instance", "traefik-kube-system")];
 /// Admission has filled in the class of an Ingress with this annotation.
 pub const DEFAULTED_ANNOTATION: &str = "ingress.skiff.io/class-is-defaulted";
 

@@ -4,12 +4,10 @@ use skiff_client::Snapshot;
 use skiff_object::StringMap;
 use skiff_object::kind::NAMESPACE;
 use skiff_object::view::PolicyPeer;
+use skiff_object::view::ingress::TRAEFIK_LABELS;
 
 const POD_NAMESPACE: &str = "kube-system";
 const COREDNS_LABELS: [(&str, &str); 1] = [("k8s-app", "kube-dns")];
-/// The selector of Traefik's chart, for the release of k3s.
-const TRAEFIK_LABELS: [(&str, &str); 2] =
-    [("app.kubernetes.io/name", "traefik"), ("app.kubernetes.io/instance", "traefik-kube-system")];
 
 pub struct SystemPod {
     labels: StringMap,

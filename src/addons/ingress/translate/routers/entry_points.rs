@@ -151,10 +151,9 @@ impl Translator<'_> {
 
         for (name, wanted) in &state.chart.entry_points {
             let Some(number) = self.port_of_entry_point(name) else { continue };
-            let unknown = wanted
-                .closed_by
-                .as_ref()
-                .map(|value| Problem("UnsupportedField", format!("the value {value} keeps clients out")));
+            let unknown = wanted.closed_by.as_ref().map(|value| {
+                Problem("UnsupportedField", format!("the value {value} of the HelmChartConfig may keep clients out"))
+            });
             let chain = unknown.map_or_else(|| self.named_chain(&class, &wanted.middlewares), Err);
             let filters = chain.map(|chain| chain.filters).unwrap_or_else(|Problem(reason, why)| {
                 let message = format!("{why}; all requests to the entry point {name} get status 503");

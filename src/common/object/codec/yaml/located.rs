@@ -150,6 +150,12 @@ impl Node {
 impl Entry {
     /// The warning about a key that is not among `known`. It suggests the most similar one.
     pub fn unknown<'a>(&self, known: impl IntoIterator<Item = &'a str>) -> Problem {
+        let suggestion = self.resembles(known).map_or_else(String::new, |name| format!("; did you mean '{name}'?"));
+        Problem::new(self.line, format!("ignoring the unknown key '{}'{suggestion}", self.key))
+    }
+
+    /// Returns the name that the key is most likely a typing mistake for.
+    pub fn resembles<'a>(&self, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
         let normal = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
         let key = normal(&skiff_base::text::abbreviate(&self.key, 100));
         let scored = known.into_iter().filter_map(|name| {
@@ -157,9 +163,7 @@ impl Entry {
             let edits = strsim::levenshtein(&key, &other);
             (edits * 3 <= key.len() || (key.len() > 3 && other.starts_with(&key))).then_some((edits, name))
         });
-
-        let suggestion = scored.min().map_or_else(String::new, |(_, name)| format!("; did you mean '{name}'?"));
-        Problem::new(self.line, format!("ignoring the unknown key '{}'{suggestion}", self.key))
+        scored.min().map(|(_, name)| name)
     }
 }
 
