@@ -92,6 +92,17 @@ async fn leave_when_expelled(
     offline_copy::remove(&config.data_dir).err().unwrap_or(error)
 }
 
+/// Whoever steals the machine would own the cluster and its backups. The node's certificate is enough from now on.
+fn forget_server_token(token: &str) {
+    match skiff_host::server_token::forget(token) {
+        Ok(true) => tracing::info!("removed the server token from the settings of this agent, which has joined"),
+        Ok(false) => {
+            tracing::info!("this agent has joined and needs no token: remove the server token from its settings")
+        }
+        Err(error) => tracing::warn!("cannot remove the server token from the settings of this agent: {error:#}"),
+    }
+}
+
 async fn start(
     root: &Scope,
     config: &Arc<AgentConfig>,
@@ -104,6 +115,9 @@ async fn start(
     addresses::remember(root, &config.node, &config.data_dir.join("agent"));
     let settings = Arc::new(AgentSettings::from(&**config));
     let joined = join::agent::join(&settings).await?;
+    if let Some(token) = config.token.as_ref().filter(|_| joined.has_server_token) {
+        forget_server_token(&token.0);
+    }
     let components = Components::without(joined.disabled.iter().map(String::as_str));
     ranges.take(&config.data_dir, &joined.network, Cluster::Existing).await?;
     let pool = joined.credentials.backend.clone();

@@ -143,17 +143,17 @@ async fn a_large_snapshot_is_uploaded_in_parts_and_restored_elsewhere() {
     let known = maps.get("m19").await.expect("a map").metadata.resource_version.expect("a revision");
     assert!(revision >= 1_000_000_000 + known.parse::<u64>().expect("a number"), "a restore advances the revision");
 
-    // Restoring another cluster's snapshot requires `--other-cluster`.
+    // Restoring only the objects of another cluster requires its token too.
     let mut other = Server::start_with(&["--disable-snapshots"]).await;
     other.kill();
     let here = format!("--data-dir={}", other.data().display());
-    let (restored, said) = skiff(&["snapshot", "restore", &name, &here], &flags);
-    assert!(!restored && said.contains("another cluster") && said.contains("--other-cluster"), "{said}");
+    let (restored, said) = skiff(&["snapshot", "restore", &name, "--other-cluster", &here], &flags);
+    assert!(!restored && said.contains("encrypted with the server token"), "{said}");
     other.launch().await;
     let maps: Api<ConfigMap> = Api::default_namespaced(other.admin().await);
     assert!(maps.get_opt("m1").await.expect("a response").is_none(), "the state is unchanged");
     other.kill();
-    done(&["snapshot", "restore", &name, "--other-cluster", &here], &flags);
+    done(&["snapshot", "restore", &name, "--other-cluster", &here, &token], &flags);
     other.launch().await;
     let maps: Api<ConfigMap> = Api::default_namespaced(other.admin().await);
     assert!(maps.get_opt("m1").await.expect("a response").is_some());

@@ -214,8 +214,8 @@ async fn tokens_are_judged_only_by_the_current_state() {
     let keys = async |token: &str| post(&second, "/v1-skiff/server", token, None, joining.clone()).await.0;
 
     // The first verdict counts. An election only delays it.
-    first.administer(&["token", "rotate", "--new-token=new"]);
-    for (token, expected) in [(SERVER_TOKEN, 401), ("new", 200)] {
+    first.administer(&["token", "rotate", "--new-token=new-token"]);
+    for (token, expected) in [(SERVER_TOKEN, 401), ("new-token", 200)] {
         until("the follower judges the token", async || {
             let code = keys(token).await;
             assert!(code == expected || code == 503, "{code} for {token}");

@@ -103,10 +103,10 @@ async fn every_member_tells_who_is_missing() {
 
 #[tokio::test]
 async fn the_bundle_has_no_secrets() {
-    let server = Server::start_with(&["--token=hush-1", "--agent-token=hush-2"]).await;
+    let server = Server::start_with(&["--token=hush-1-token", "--agent-token=hush-2-token"]).await;
     let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "hush-3"}});
     create::<Secret>(kube::Api::namespaced(server.admin().await, "default"), secret).await;
-    let conditions = json!([{"type": "Ready", "status": "False", "message": "a program printed hush-1"}]);
+    let conditions = json!([{"type": "Ready", "status": "False", "message": "a program printed hush-1-token"}]);
     let node = json!({"metadata": {"name": "n", "annotations": {"a": "hush-4"}}, "status": {"conditions": conditions}});
     create::<Node>(kube::Api::all(server.admin().await), node).await;
 

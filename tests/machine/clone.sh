@@ -64,7 +64,7 @@ install() {
 with_cluster() {
   "$sources/tools/lab/mkimage" skiff.test/busybox:1 "$root/srv/busybox.tar" >/dev/null
   inside 'cd /home/user/skiff
-    trap "skiff uninstall </dev/null; rm -rf /srv/backups" EXIT
+    trap "skiff uninstall --yes </dev/null; rm -rf /srv/backups" EXIT
     tests/machine/beside.sh configure
     apt-get install -y -qq --no-install-recommends restic >/dev/null
     '"$(as_user 'sudo ./install.sh')"'

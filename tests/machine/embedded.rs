@@ -108,7 +108,7 @@ pub fn beside_docker(m: &Machine) {
     m.run(&format!("{INSTALL} {BINARY} install"));
     deploy(m);
     assert_eq!(m.run(neighbour), before, "after the start");
-    for command in ["skiff killall", "skiff uninstall"] {
+    for command in ["skiff killall", "skiff uninstall --yes"] {
         m.run(&format!("{command} && ! {WEB_PROCESS}"));
         assert_eq!(m.run(neighbour), before, "{command}");
     }
@@ -160,7 +160,9 @@ pub fn under_openrc(m: &Machine) {
         assert_eq!((m.wait(PAGE), m.run(WEB_PROCESS)), ("resolved".into(), before.clone()), "{command}");
     }
 
-    inside("skiff uninstall; test ! -e /etc/init.d/skiff -a ! -L /etc/runlevels/default/skiff -a ! -e /var/lib/skiff");
+    inside(
+        "skiff uninstall --yes; test ! -e /etc/init.d/skiff -a ! -L /etc/runlevels/default/skiff -a ! -e /var/lib/skiff",
+    );
     m.run(&format!("! pidof skiff supervise-daemon && ! {WEB_PROCESS} && systemctl stop openrc-box"));
 }
 
@@ -180,7 +182,7 @@ pub fn power_cut(m: &Machine) {
     release::serve(m);
     deploy(m);
     assert!(m.run(CONTAINERD).starts_with(EMBEDDED));
-    m.run(&format!("test ! -e {draft} && skiff uninstall"));
+    m.run(&format!("test ! -e {draft} && skiff uninstall --yes"));
 }
 
 pub fn by_rpm(m: &Machine) {
@@ -194,7 +196,7 @@ pub fn by_rpm(m: &Machine) {
     m.run(&format!("rpm --erase skiff && test ! -e /usr/bin/skiff && ! pgrep containerd && ! {WEB_PROCESS}"));
     m.run(install);
     m.wait(&format!("{PAGE} | wc -l | grep -x 2"));
-    m.run("skiff uninstall && test ! -e /var/lib/skiff && rpm --verify --nodeps skiff && rpm --erase skiff");
+    m.run("skiff uninstall --yes && test ! -e /var/lib/skiff && rpm --verify --nodeps skiff && rpm --erase skiff");
 }
 
 pub fn by_script(m: &Machine) {
@@ -206,7 +208,7 @@ pub fn by_script(m: &Machine) {
     m.run(&format!("readlink /proc/$(pidof -s containerd-shim-runc-v2)/exe | grep '^{EMBEDDED}.*/shim/'"));
     m.run("ctr images list | grep busybox");
 
-    m.run("skiff uninstall");
+    m.run("skiff uninstall --yes");
     assert_eq!(
         m.run("ls -A /usr/local/bin; ls -d /var/lib/skiff /etc/skiff /run/skiff 2>/dev/null; pgrep containerd; true"),
         ""
@@ -232,7 +234,7 @@ pub fn by_package(m: &Machine) {
     m.run("dpkg --purge skiff && ! pgrep containerd");
     m.run(&format!("{install} && systemctl enable --now skiff"));
     m.wait(&format!("{PAGE} | wc -l | grep -x 2"));
-    m.run("skiff uninstall && test ! -e /var/lib/skiff && dpkg --verify skiff && dpkg --purge skiff");
+    m.run("skiff uninstall --yes && test ! -e /var/lib/skiff && dpkg --verify skiff && dpkg --purge skiff");
 
     // This machine lacks packages that later steps need. `boot_up_to` gives it a new disk.
     m.cut_power();

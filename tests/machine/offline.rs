@@ -21,7 +21,7 @@ protect-kernel-defaults: true
 secrets-encryption: true
 node-label: [from=k3s]
 kube-apiserver-arg:
-- enable-admission-plugins=NodeRestriction,EventRateLimit
+- enable-admission-plugins=NodeRestriction
 - admission-control-config-file=/etc/rancher/k3s/admission.yaml' >config.yaml
 echo 'apiVersion: apiserver.config.k8s.io/v1
 kind: AdmissionConfiguration

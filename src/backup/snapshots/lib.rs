@@ -5,6 +5,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
 
+mod delivery;
 mod destination;
 pub mod journal;
 mod ledger;
@@ -42,6 +43,7 @@ use skiff_security::random_bytes;
 use skiff_store::{SnapshotError, State, Store};
 use survey::Order;
 
+use delivery::Content;
 pub use ledger::{Ledger, Place};
 
 /// Free space that must remain for the store after a snapshot.
@@ -73,12 +75,12 @@ pub struct SnapshotSchedule {
 
 /// Provides the cluster's keys for a snapshot, encrypted.
 pub trait KeySource: Send + Sync {
-    fn sealed(&self) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>>;
-
-    /// As [`KeySource::sealed`], with what readers may learn about `state` without the token.
-    fn sealed_for(&self, _state: &State) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
-        self.sealed()
-    }
+    /// The result also has what readers may learn about `state` without the token. `snapshot_key` is among the keys.
+    fn sealed_for(
+        &self,
+        state: &State,
+        snapshot_key: String,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>>;
 
     /// The objects that [`KeySource::sealed_for`] encrypts with the keys. The snapshot must not have them otherwise.
     fn sealed_objects(&self) -> Vec<skiff_object::Key> {
@@ -130,6 +132,8 @@ pub struct Backup {
     s3: Option<S3>,
     /// Their directory gets a copy of each snapshot.
     repositories: OnceLock<Arc<Repositories>>,
+    /// How long volume backups stay, if there are any.
+    volume_retention: OnceLock<repositories::Retention>,
     /// Held while a snapshot is saved, or old ones are deleted.
     ledger: tokio::sync::Mutex<Ledger>,
     journal: Mutex<Journal>,
@@ -161,6 +165,7 @@ impl Backup {
             config,
             s3,
             repositories: OnceLock::new(),
+            volume_retention: OnceLock::new(),
             ledger: tokio::sync::Mutex::default(),
             former_nodes: Mutex::default(),
             failure: Mutex::new(journal.failure.as_ref().and_then(|failure| failure.message.clone())),
@@ -178,6 +183,11 @@ impl Backup {
         if self.s3.is_none() {
             let _ = self.repositories.set(repositories);
         }
+    }
+
+    /// Keeps a snapshot at the destination for each period in which `retention` keeps volume backups.
+    pub fn keep_as_long_as(&self, retention: repositories::Retention) {
+        let _ = self.volume_retention.set(retention);
     }
 
     /// Why the last scheduled snapshot failed, unless a snapshot has succeeded since.
@@ -219,7 +229,8 @@ impl Backup {
         // The keys are read after the state, so that they include the one that encrypts it.
         let export = self.store.export();
         let incarnation = lineage::Lineage::of(export.state()).map(|own| own.incarnation).unwrap_or_default();
-        let keys = self.keys.sealed_for(export.state()).await.map_err(BackupError::Keys)?;
+        let snapshot_key = hex(&random_bytes::<32>());
+        let keys = self.keys.sealed_for(export.state(), snapshot_key.clone()).await.map_err(BackupError::Keys)?;
 
         let tag = hex(&random_bytes::<6>());
         let order = Order {
@@ -236,20 +247,24 @@ impl Backup {
         let file = &stamp.file;
         ledger.write(&self.config.ledger);
         let path = folder.join(file);
-        let export = export.without(&self.keys.sealed_objects());
-        let revision = export.write(path.clone(), self.config.compress, Header::stamped(keys, &stamp)).await?.0;
-
+        let revision = export.state().revision().0;
+        let content = Content {
+            export: export.without(&self.keys.sealed_objects()),
+            header: Header::stamped(keys, &stamp),
+            snapshot_key,
+            compress: self.config.compress,
+        };
+        // Beside the store, encryption would hide nothing. Any other folder may be a share or a removable disk.
+        if self.has_private_folder() {
+            content.write(&path).await?
+        } else {
+            content.write_encrypted(&path).await?
+        }
         let bytes = std::fs::metadata(&path).map_or(0, |data| data.len());
         tracing::info!(path = %path.display(), bytes, revision, "saved a snapshot");
-        let mut taken = SavedSnapshot { path, bytes, revision, url: None };
-        if let Some(s3) = &self.s3 {
-            let failed = |source| BackupError::Upload { path: taken.path.clone(), source };
-            taken.url = Some(s3.put(&taken.path, file).await.map_err(failed)?);
-            tracing::info!(url = taken.url, bytes, "uploaded the snapshot");
-        }
-        let copied = self.copy(&taken, file).await;
-        copied.map_err(|source| BackupError::Copy { path: taken.path.clone(), source: Box::new(source) })?;
 
+        let url = self.deliver(&content, &path, file).await?;
+        let taken = SavedSnapshot { path, bytes, revision, url };
         self.set_failure(None);
         self.note(|journal| {
             journal.failure = None;
@@ -262,11 +277,6 @@ impl Backup {
     async fn copies(&self) -> Result<Option<&repositories::Directory>, repositories::Error> {
         let Some(repositories) = self.repositories.get() else { return Ok(None) };
         Ok(repositories.directory().await?.filter(|directory| directory.root != self.config.folder))
-    }
-
-    async fn copy(&self, taken: &SavedSnapshot, name: &str) -> Result<(), repositories::Error> {
-        let Some(directory) = self.copies().await? else { return Ok(()) };
-        directory.copy_in(name, taken.path.clone(), taken.bytes).await
     }
 
     /// Assumes the uncompressed size, because the store often uses the same disk.

@@ -72,7 +72,7 @@ pub(crate) fn is_snapshot(file: &str) -> bool {
 
 /// Whether `file` is a snapshot of `node` that was not written to its end.
 pub(crate) fn is_partial_of(file: &str, node: &str) -> bool {
-    let name = file.strip_suffix(".partial").and_then(Name::parse);
+    let name = file.strip_suffix(".partial").and_then(|rest| Name::parse(rest.trim_end_matches(".partial")));
     name.is_some_and(|name| name.series.ends_with(&format!("-{node}")))
 }
 

@@ -6,10 +6,12 @@ use std::path::Path;
 use crate::destination::Shelf;
 use crate::ledger::{self, Ledger, Place};
 use crate::name::{self, Name, Retention};
+use crate::timetable::is_future;
 use crate::{Backup, entries, files, repositories, volumes};
 use skiff_base::error::ErrorChain;
 use skiff_base::health::Fault;
 use skiff_base::service::Scope;
+use skiff_object::Timestamp;
 
 static NOT_PRUNED: Fault = Fault::warning(
     "SnapshotsNotPruned",
@@ -59,7 +61,7 @@ impl Backup {
     }
 
     /// Nobody else writes into this server's data directory.
-    fn has_private_folder(&self) -> bool {
+    pub(crate) fn has_private_folder(&self) -> bool {
         self.config.folder.parent() == self.config.ledger.parent()
     }
 
@@ -131,11 +133,25 @@ impl Backup {
         let mut left: BTreeSet<String> = self.list(shelf).await?.into_iter().collect();
         // The limit of the size is for this server's disk.
         let there = left.iter().map(|name| (name.clone(), 0)).collect();
-        for old in expired(ledger, rule, Place::Destination, there) {
+        let needed = self.needed_by_volume_backups(ledger, rule, &left);
+        for old in expired(ledger, rule, Place::Destination, there).into_iter().filter(|old| !needed.contains(old)) {
             self.delete_from(shelf, &old).await?;
             left.remove(&old);
         }
         Ok(left)
+    }
+
+    /// The data of a volume is often useless without the Secrets of its time, such as the password of a database.
+    fn needed_by_volume_backups(&self, ledger: &Ledger, rule: Rule<'_>, there: &BTreeSet<String>) -> Vec<String> {
+        let Some(retention) = self.volume_retention.get().filter(|_| rule.prefix == self.config.name) else {
+            return Vec::new();
+        };
+        let now = self.now();
+        let saved = ledger.series(rule.prefix).filter(|file| there.contains(*file));
+        let dated = saved.filter_map(|file| Some((Timestamp::from_secs(Name::parse(file)?.secs), file.clone())));
+        let mut dated: Vec<(Timestamp, String)> = dated.filter(|(time, _)| !is_future(*time, now)).collect();
+        dated.reverse();
+        retention.newest_of_periods(&dated, |(time, _)| *time).into_iter().map(|(_, file)| file.clone()).collect()
     }
 
     /// Call it only when the destination has the newest snapshot.

@@ -9,11 +9,11 @@ use skiff_store::{Command, Payload};
 struct FixedKeys;
 
 impl KeySource for FixedKeys {
-    fn sealed(&self) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
-        Box::pin(async { Ok(b"keys".to_vec()) })
-    }
-
-    fn sealed_for(&self, state: &State) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
+    fn sealed_for(
+        &self,
+        state: &State,
+        _: String,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
         let keys = serde_json::json!({"lineage": lineage::Lineage::of(state)});
         Box::pin(async move { Ok(keys.to_string().into_bytes()) })
     }

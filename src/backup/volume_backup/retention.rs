@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::catalog::{Entry, Listing};
 use crate::record::Record;
 use skiff_backup::journal::QUIET_DAYS;
-use skiff_backup::repositories::Retention;
+use skiff_backup::repositories::{Retention, day};
 use skiff_backup::timetable::is_future;
 use skiff_client::identity::{Identity, Kinship};
 use skiff_object::Timestamp;
@@ -17,7 +17,6 @@ use skiff_volume_api::backups::Consistency;
 const BACKUPS_AFTER_RECOVERY: usize = 3;
 /// A volume that has shrunk to less than this fraction may have lost its data.
 const SHRINKAGE: u64 = 10;
-const DAY_SECS: i64 = 86_400;
 /// For this long, a backup of another cluster counts as a sign that it is running.
 const SHARED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -106,37 +105,8 @@ pub fn expired(mut backups: Vec<Candidate>, retention: &Retention, now: Timestam
 
 /// The IDs that the policy keeps.
 fn retained<'a>(newest_first: &[&'a Entry], retention: &Retention) -> HashSet<&'a str> {
-    let mut kept: Vec<&Entry> = newest_first.iter().copied().take(count(retention.last).max(1)).collect();
-    kept.extend(newest_of_periods(newest_first, count(retention.daily), day));
-    kept.extend(newest_of_periods(newest_first, count(retention.weekly), week));
-    kept.extend(newest_of_periods(newest_first, count(retention.monthly), month));
-    kept.into_iter().map(|entry| entry.id.as_str()).collect()
-}
-
-fn newest_of_periods<'a>(
-    newest_first: &[&'a Entry],
-    periods: usize,
-    period_of: fn(Timestamp) -> String,
-) -> Vec<&'a Entry> {
-    let mut seen = HashSet::new();
-    newest_first.iter().copied().filter(|entry| seen.insert(period_of(entry.time))).take(periods).collect()
-}
-
-fn count(number: u32) -> usize {
-    number.try_into().unwrap_or(usize::MAX)
-}
-
-fn day(time: Timestamp) -> String {
-    time.as_secs().div_euclid(DAY_SECS).to_string()
-}
-
-/// Weeks begin on Monday, and 1970 began on a Thursday.
-fn week(time: Timestamp) -> String {
-    (time.as_secs().div_euclid(DAY_SECS) + 3).div_euclid(7).to_string()
-}
-
-fn month(time: Timestamp) -> String {
-    time.to_string().chars().take("YYYY-MM".len()).collect()
+    let last = newest_first.iter().take(usize::try_from(retention.last).unwrap_or(usize::MAX).max(1));
+    last.chain(retention.newest_of_periods(newest_first, |entry| entry.time)).map(|entry| entry.id.as_str()).collect()
 }
 
 #[cfg(test)]

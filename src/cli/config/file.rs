@@ -2,7 +2,8 @@
 //!
 //! `config.yaml` is read first, then `config.yaml.d/*.yaml` in order of name. A later value replaces an earlier one; a
 //! key with `+` appended adds to the list instead. Flags of the other subcommand are ignored, so that servers and
-//! agents can share a file. As in k3s, an unknown key is a warning, and an empty value sets nothing.
+//! agents can share a file. As in k3s, an empty value sets nothing, and an unknown key is a warning, unless it
+//! resembles the flag of a protection.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +14,7 @@ use anyhow::{Context, Result, anyhow};
 use clap::{Arg, Command, CommandFactory};
 
 use super::commands::Cli;
-use super::k3s;
+use super::{k3s, protections};
 use skiff_base::text;
 use skiff_object::codec::yaml::located::{Node, Problem, Value};
 
@@ -31,6 +32,8 @@ pub(crate) struct Files {
     /// One for each value in `settings` with a known key.
     pub origins: Vec<Origin>,
     pub warnings: Vec<String>,
+    /// The message for an unknown key that resembles the flag of a protection.
+    pub mistyped_protection: Option<String>,
 }
 
 /// Where a file sets a flag to a value.
@@ -82,6 +85,12 @@ impl Files {
             let is_known = known.contains(&key);
             if !is_known {
                 problems.push(entry.unknown(known.iter().copied()));
+                let value = scalar(&entry.node).unwrap_or_default();
+                let meant = entry.resembles(known.iter().copied()).filter(|it| protections::is_asked_by(it, &value));
+                if let Some(meant) = meant {
+                    let why = format!("the key '{written}' is unknown: write '{meant}', or remove it");
+                    self.mistyped_protection = Some(format!("{}: {}", path.display(), Problem::new(entry.line, why)));
+                }
             }
 
             let earlier = lines.insert(key, entry.line);

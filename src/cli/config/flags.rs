@@ -677,7 +677,7 @@ pub struct JoinFlags {
     /// Server to join
     #[arg(short, long, value_name = "URL", env = "SKIFF_URL")]
     pub server: ServerUrl,
-    /// Token of the cluster: `skiff token` prints it on a server
+    /// Token for the first join: `skiff token create` prints one on a server
     #[arg(short, long, value_name = "TOKEN", env = "SKIFF_TOKEN", hide_env_values = true)]
     pub token: Option<SecretText>,
     /// File that contains the token

@@ -30,7 +30,7 @@ fn shown(arg: &Arg, value: &str) -> String {
     // By name too, so that a new flag is safe although nobody has marked it.
     let name = arg.get_long().unwrap_or_default();
     let is_secret = ["token", "key", "secret", "password", "header"].iter().any(|word| name.ends_with(word));
-    if is_secret || arg.is_hide_env_values_set() {
+    if is_secret || super::secrets::is_secret(arg) {
         return REDACTED.to_owned();
     }
 
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn given_settings_are_listed_without_secrets() {
-        let args = "--max-pods 7 --token hush --s3-access-key hush --secrets-encryption --server https://me:hush@first:1 \
+        let args = "--max-pods 7 --token hush-of-servers --s3-access-key hush --secrets-encryption --server https://me:hush@first:1 \
                     --log-forward-url https://logs/v1/hush --log-forward-header Authorization=hush";
         let mut given = server_of(args).unwrap().given;
         // A suite may run with `SKIFF_RUNTIME_SHIM`.

@@ -68,7 +68,7 @@ pub enum HostCommand {
     Uninstall {
         #[command(flatten)]
         target: TargetFlags,
-        /// Do not ask in a terminal
+        /// Do not ask. Without a terminal, this is required
         #[arg(short, long)]
         yes: bool,
     },

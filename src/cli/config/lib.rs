@@ -33,10 +33,12 @@ pub mod migrate;
 mod node_lifecycle;
 pub mod node_name;
 pub mod offline;
+mod protections;
 pub mod ranges;
 mod resources;
 pub mod restored;
 mod scheduler;
+pub mod secrets;
 pub mod service;
 pub mod site;
 pub mod snapshots;
@@ -242,7 +244,9 @@ impl ServerFlags {
     /// Checks the flags against each other, and reads the files that they name.
     pub fn read(mut self) -> Result<ServerConfig> {
         let Sources { given, warnings, origins } = std::mem::take(&mut self.sources);
-        server(self, given, warnings).map_err(|error| file::locate(error, &origins))
+        let config =
+            server(self, given, warnings).and_then(|config| secrets::refuse_weak_tokens(&config).map(|()| config));
+        config.map_err(|error| file::locate(error, &origins))
     }
 }
 

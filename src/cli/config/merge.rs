@@ -23,10 +23,20 @@ pub struct Merged {
     pub args: Vec<OsString>,
     /// About ignored settings.
     pub warnings: Vec<String>,
+    /// The settings of k3s that stop the start.
+    pub refused: Vec<Refused>,
     /// Where files set the values in `args`.
     pub(crate) origins: Vec<file::Origin>,
     /// Switches given as `--name=false`, which a file must not turn on.
     switched_off: BTreeSet<String>,
+}
+
+pub struct Refused {
+    pub flag: &'static str,
+    pub value: String,
+    pub why: String,
+    /// Otherwise skiff does not know what the setting does.
+    pub is_protection: bool,
 }
 
 pub fn merge(cli: &Command, args: Vec<OsString>) -> Result<Merged> {
@@ -37,6 +47,9 @@ pub fn merge(cli: &Command, args: Vec<OsString>) -> Result<Merged> {
     let mut merged = Merged::default();
     merged.add_command_line(command, args)?;
     merged.add_files(cli, command)?;
+    if !merged.refused.is_empty() {
+        bail!("{}", Vec::from_iter(merged.refused.into_iter().map(|refused| refused.why)).join("\n"));
+    }
     Ok(merged)
 }
 
@@ -130,6 +143,9 @@ impl Merged {
         let is_given =
             |id: &str| matches!(given.value_source(id), Some(ValueSource::CommandLine | ValueSource::EnvVariable));
         let files = file::Files::read(cli, path, is_given("config"))?;
+        if let Some(mistake) = files.mistyped_protection {
+            bail!("{mistake}");
+        }
         self.warnings.extend(files.warnings);
         let mut origins = translate_origins(command, files.origins)?;
         let mut settings = self.translate_settings(command, files.settings)?;
@@ -206,7 +222,10 @@ impl Merged {
     }
 
     fn translate(&mut self, command: &Command, flag: &k3s::Flag, value: &str) -> Result<Option<(String, String)>> {
+        let refused = |why, is_protection| Refused { flag: flag.name, value: value.to_owned(), why, is_protection };
         match flag.translate(value, command)? {
+            Translation::Refusal(why) => self.refused.push(refused(why, true)),
+            Translation::Unknown(why) => self.refused.push(refused(why, false)),
             Translation::Set(name, value) => return Ok(Some((name, value))),
             Translation::Warning(text) if !self.warnings.contains(&text) => self.warnings.push(text),
             Translation::Warning(_) | Translation::Nothing => (),

@@ -32,6 +32,9 @@ pub struct SiteFlags {
     /// Replace every node that has volumes and does not answer
     #[arg(long)]
     pub replace_all_nodes: bool,
+    /// Keep this machine's directories of volumes although they may be older than their backups
+    #[arg(long)]
+    pub keep_directories: bool,
     /// Restore a copy for a test beside the running cluster: it never writes to the bucket or directory of backups
     #[arg(long)]
     pub drill: bool,

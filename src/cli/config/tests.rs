@@ -123,10 +123,10 @@ fn config_files_saved_on_windows_are_read() {
     std::fs::write(&file, [0xff, 0xfe].into_iter().chain(utf16).collect::<Vec<_>>()).unwrap();
     std::fs::create_dir(folder.path().join("config.yaml.d")).unwrap();
     std::fs::write(folder.path().join("config.yaml.d/10.YAML"), "\u{feff}tls-san+: b.example\r\n").unwrap();
-    std::fs::write(folder.path().join("token"), "\u{feff}sesame\r\n").unwrap();
+    std::fs::write(folder.path().join("token"), "\u{feff}open-sesame\r\n").unwrap();
     let config = server_with(&format!("--token-file {}", folder.path().join("token").display()), &file).unwrap();
     assert_eq!((config.port, config.tls_sans.join(" ")), (7000, "a.example b.example".to_owned()));
-    assert_eq!(config.token.unwrap().0, "sesame");
+    assert_eq!(config.token.unwrap().0, "open-sesame");
 }
 
 fn server_from(text: &str) -> Result<ServerConfig> {
@@ -147,11 +147,11 @@ fn unknown_and_repeated_keys_are_warnings() {
 
 #[test]
 fn values_are_read_as_k3s_reads_them() {
-    let text = "node-name: Pi\ntls-san: 'NAS.local, b,'\nnode-label: [disk]\nserver: ''\nnode-ip:\nt: x\nmax-pods: [1, 2]\n---";
+    let text = "node-name: Pi\ntls-san: 'NAS.local, b,'\nnode-label: [disk]\nserver: ''\nnode-ip:\nt: open-sesame\nmax-pods: [1, 2]\n---";
     let config = server_from(text).unwrap();
     assert_eq!((config.node.name.as_str(), config.tls_sans.join(" ")), ("pi", "nas.local b".to_owned()));
     assert_eq!(config.node.labels, [NodeLabel { key: "disk".into(), value: String::new() }]);
-    assert_eq!((config.server, config.token.unwrap().0, config.node.pods_max), (None, "x".to_owned(), 2));
+    assert_eq!((config.server, config.token.unwrap().0, config.node.pods_max), (None, "open-sesame".to_owned(), 2));
 }
 
 #[test]
@@ -281,14 +281,14 @@ fn always_allow_limits_anonymous_requests_to_health_checks() {
 
 #[test]
 fn admission_plugins_without_effect_are_named() {
-    let args = "--kube-apiserver-arg enable-admission-plugins=NodeRestriction,EventRateLimit";
+    let args = "--kube-apiserver-arg enable-admission-plugins=NodeRestriction,ExtendedResourceToleration";
     let warnings = server_of(&format!("{args} --disable-admission-plugins ResourceQuota")).unwrap().log.warnings;
     assert!(
-        matches!(&warnings[..], [a, b] if a.contains("EventRateLimit") && b.contains("ResourceQuota")),
+        matches!(&warnings[..], [a, b] if a.contains("ExtendedResourceToleration") && b.contains("ResourceQuota")),
         "{warnings:?}"
     );
-    assert!(warnings[0].contains("its rules are not enforced"), "{warnings:?}");
     let message = |args: &str| server_of(args).unwrap_err().to_string();
+    assert!(message("--enable-admission-plugins PodNodeSelector").contains("would admit what it rejects"));
     assert!(message("--enable-admission-plugins Typo").contains("invalid value 'Typo'"));
     assert!(message(&format!("{args} --disable-admission-plugins NodeRestriction")).contains("in both"));
 }

@@ -252,7 +252,7 @@ impl Installation {
         say(format!("  export KUBECONFIG={}", self.kubeconfig().display()));
         say("  kubectl get nodes");
         say(format!("  skiff status{flag}"));
-        say(format!("to add a machine, run there, with the token that 'skiff token{flag}' prints here:"));
+        say("to add a machine, run there, with the token that 'skiff token create' prints here:");
         say(format!("  {}", join_command(options, &server)));
         say(format!("the dashboard is {server}/ui/; 'skiff ui' signs you in"));
     }

@@ -46,6 +46,12 @@ impl EnvironmentFile {
         self.0.iter().any(|line| line == marker.as_bytes())
     }
 
+    /// Returns the content without the lines that set `variable`.
+    pub(crate) fn without(&self, variable: &str) -> Vec<u8> {
+        let kept = self.0.iter().filter(|line| key_of(line) != variable);
+        kept.flat_map(|line| [line.as_slice(), b"\n"]).flatten().copied().collect()
+    }
+
     /// skiff's variables as systemd reads them: a value without quotes is the rest of its line.
     pub fn variables(&self) -> Result<Variables> {
         let mut variables = Variables::new();

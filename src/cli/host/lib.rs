@@ -33,6 +33,7 @@ pub mod ranges;
 mod request;
 mod rollback;
 mod server;
+pub mod server_token;
 mod service;
 mod templates;
 mod uninstall;

@@ -9,19 +9,16 @@ use super::environment::{EnvironmentFile, K3S_MARKER, NO_PLANS_MARKER};
 use super::identity::Identity;
 use super::init::InitSystem;
 use super::layout::{ETC_DIR, Layout};
-use super::options::{Options, Switch};
+use super::options::{Options, Switch, Variables};
 use super::quoting::{refuse_control, split_words};
 use super::service::{Role, Service};
 use super::{k3s, say};
-use skiff_config::DATA_DIR;
 use skiff_config::host::flag_value;
+use skiff_config::{DATA_DIR, secrets};
 
 const URL: &str = "SKIFF_URL";
 /// Matches no flag in [`flag_value`].
 const NO_SHORT_FLAG: char = '-';
-/// Everybody can read a unit and the arguments of a process, so these flags become variables.
-const SECRET_FLAGS: [(&str, &str); 2] =
-    [("--alert-url", "SKIFF_ALERT_URL"), ("--alert-heartbeat-url", "SKIFF_ALERT_HEARTBEAT_URL")];
 
 pub struct Request {
     pub service: Service,
@@ -81,9 +78,10 @@ impl Request {
         }
 
         let flags = if self.kept.is_some() { &[][..] } else { &self.service.flags[..] };
+        let given = if self.kept.is_some() { &options.variables } else { &self.service.variables };
         let names = |known_flags: &[(&str, char)], variables: &[&str]| {
             known_flags.iter().any(|(long, short)| flag_value(flags, long, *short).is_some())
-                || variables.iter().any(|name| options.variables.contains_key(*name))
+                || variables.iter().any(|name| given.contains_key(*name))
         };
         // A configuration file may not have the key, and then names nothing.
         let names_dir = names(&[("data-dir", 'd')], &["SKIFF_DATA_DIR"])
@@ -145,11 +143,7 @@ pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<S
         _ if variables.get(URL).is_some_and(|url| !url.is_empty()) => Role::Agent,
         _ => Role::Server,
     };
-    if role == Role::Server {
-        for (flag, variable) in SECRET_FLAGS {
-            variables.extend(take_flag(&mut arguments, flag).map(|value| (variable.to_owned(), value)));
-        }
-    }
+    hide_secrets(&mut arguments, &mut variables)?;
 
     Ok(Service {
         name: options.name()?.unwrap_or(role.default_name()).to_owned(),
@@ -162,18 +156,20 @@ pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<S
     })
 }
 
-/// Removes `flag` from `arguments`, and returns its last value. A flag without a value stays, for the check to refuse it.
-fn take_flag(arguments: &mut Vec<String>, flag: &str) -> Option<String> {
-    let mut value = None;
-    let mut given = std::mem::take(arguments).into_iter().peekable();
-    while let Some(argument) = given.next() {
-        let joined = argument.strip_prefix(flag).and_then(|rest| rest.strip_prefix('=')).map(str::to_owned);
-        match joined.or_else(|| given.next_if(|next| argument == flag && !next.starts_with('-'))) {
-            Some(found) => value = Some(found),
-            None => arguments.push(argument),
-        }
+/// Everybody can read a unit and the arguments of a process, so secret flags become variables. Changes nothing if it fails.
+fn hide_secrets(flags: &mut Vec<String>, variables: &mut Variables) -> Result<()> {
+    let mut public = flags.clone();
+    let secrets = secrets::take_from(&mut public);
+    if let Some((variable, _)) = secrets.iter().find(|(_, values)| values.len() > 1) {
+        bail!(
+            "{variable} takes one value, and every user could read a repeated flag for it: list the values in \
+             {ETC_DIR}/config.yaml, and give that file the mode 600"
+        );
     }
-    value
+
+    *flags = public;
+    variables.extend(secrets.into_iter().map(|(variable, values)| (variable, values.concat())));
+    Ok(())
 }
 
 /// The variables of this run are added to those of the installed service.
@@ -185,6 +181,15 @@ fn keep(mut service: Service, options: &mut Options) -> Result<Request> {
         "{} is installed as a server, and SKIFF_URL asks for an agent; to replace it, set SKIFF_INSTALL_CHANGE_ROLE=true",
         service.name
     );
+    // Earlier releases wrote secrets into the unit. One with systemd's variables or specifiers is an administrator's.
+    let is_literal = !service.unit_arguments().contains(['$', '%']);
+    let installed_flags = service.flags.clone();
+    if is_literal && !service.layout.is_of_package() {
+        hide_secrets(&mut service.flags, &mut service.variables).unwrap_or_else(|why| say(format!("warning: {why}")));
+    }
+    if service.flags != installed_flags {
+        service.unit_arguments = None;
+    }
     service.variables.extend(given);
     service.layout = Layout::chosen(options, &service.layout);
 
@@ -234,7 +239,9 @@ fn require_token(service: &Service, options: &Options) -> Result<()> {
 
     let may_have_token = is_set("SKIFF_TOKEN") || is_set("SKIFF_TOKEN_FILE") || has_flag || has_file;
     ensure!(
-        may_have_token || k3s::adopts_files(options, &locations),
+        may_have_token
+            || locations.data_dir.join("agent/joined.json").is_file()
+            || k3s::adopts_files(options, &locations),
         "an agent requires SKIFF_TOKEN or SKIFF_TOKEN_FILE"
     );
     Ok(())

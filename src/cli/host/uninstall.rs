@@ -38,7 +38,11 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     let target = Target::find(init, options, data_dir)?;
     let erases_data = !target.locations.is_empty();
     ensure!(erases_data || !names_data_dir || !target.services.is_empty(), "nothing was removed");
-    if erases_data && !is_confirmed && std::io::stdin().is_terminal() {
+    if erases_data && !is_confirmed {
+        ensure!(
+            std::io::stdin().is_terminal(),
+            "this would erase the cluster's state and the local volumes: add --yes to confirm"
+        );
         confirm(&target, std::io::stdin().lock(), std::io::stderr())?;
     }
 

@@ -43,6 +43,9 @@ pub struct ClusterKeys {
     /// The EncryptionConfiguration.
     pub encryption_config: Option<String>,
     pub settings: Settings,
+    /// Decrypts the rest of the snapshot, if that is encrypted. Earlier versions saved none.
+    #[serde(default)]
+    pub snapshot_key: String,
 }
 
 /// [`ClusterKeys`] as a snapshot contains them.
@@ -108,7 +111,12 @@ impl ServerKeys {
         })
     }
 
-    async fn seal(&self, lineage: Option<Lineage>, token_records: BTreeMap<String, String>) -> Result<Vec<u8>> {
+    async fn seal(
+        &self,
+        lineage: Option<Lineage>,
+        token_records: BTreeMap<String, String>,
+        snapshot_key: String,
+    ) -> Result<Vec<u8>> {
         let keys = ClusterKeys {
             files: self.files.clone(),
             staged: rotation::staged(&self.tls_dir)?,
@@ -117,6 +125,7 @@ impl ServerKeys {
             encryption_keys: self.keyring.text(),
             encryption_config: self.keyring.config_text(),
             settings: self.settings.clone(),
+            snapshot_key,
         };
         let text = serde_json::to_vec(&keys)?;
 
@@ -128,15 +137,11 @@ impl ServerKeys {
 }
 
 impl KeySource for ServerKeys {
-    fn sealed(&self) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
-        Box::pin(async { self.seal(None, BTreeMap::new()).await.map_err(KeyError::from) })
-    }
-
-    fn sealed_for(&self, state: &State) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
+    fn sealed_for(&self, state: &State, snapshot_key: String) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
         let lineage = Lineage::of(state);
         let record = |key: Key| Some((key.name().to_owned(), token_record::sealed_text(state.get(&key)?)));
         let records = token_record::keys().into_iter().filter_map(record).collect();
-        Box::pin(async move { self.seal(lineage, records).await.map_err(KeyError::from) })
+        Box::pin(async move { self.seal(lineage, records, snapshot_key).await.map_err(KeyError::from) })
     }
 
     fn sealed_objects(&self) -> Vec<Key> {
@@ -167,7 +172,7 @@ mod tests {
             keyring: keyring.clone(),
         };
 
-        let sealed = SealedKeys::parse(&keys.sealed().await.unwrap()).unwrap();
+        let sealed = SealedKeys::parse(&keys.seal(None, BTreeMap::new(), String::new()).await.unwrap()).unwrap();
         assert!(sealed.lineage.is_none());
         assert_eq!(sealed.open("sesame").unwrap().unwrap().encryption_keys, keyring.text());
     }

@@ -132,13 +132,16 @@ pub async fn replace_state(
     // This only adds keys, so the existing store stays readable if it fails.
     let (seal, rules_file) = open_encryption(source, &snapshot.keys).await?;
 
+    let aside = server_dir.join(format!("replaced-{}", encryption::now_secs()));
+    let replaced = keep_replaced(&pending, &aside, &seal)?;
+
     let marker = server_dir.join(MARKER);
     fs::write_atomic(&marker, format!("{}\n", file.display()).as_bytes(), 0o600)?;
     if purpose == Purpose::Drill {
         drill::begin(&source.data_dir, &snapshot.state)?;
     }
     let (kept, mut note) = match (&snapshot.keys, choice) {
-        (Keys::Open(keys), Choice::TakeKeys) => (Vec::new(), take_keys(source, keys)?),
+        (Keys::Open(keys), Choice::TakeKeys) => (Vec::new(), take_keys(source, keys, &aside)?),
         // A token that was retired after the snapshot stays retired.
         _ => (token_record::keys(), note_on_kept_keys(authorities).to_owned()),
     };
@@ -170,11 +173,25 @@ pub async fn replace_state(
 
     report(done);
     note += REVOKED_OBJECTS;
+    if let Some(file) = replaced {
+        note += &format!("\nto get the replaced state back, run: skiff snapshot restore {}", file.display());
+    }
     if drill::is_drill(&source.data_dir)? {
         note += "\nthis server is a restore drill: it writes no snapshots or backups to the destination, and uses no \
                  NFS, iSCSI or CSI volumes";
     }
     Ok(note)
+}
+
+/// Saves the state that is about to be replaced into `aside`, and returns the file. A blank store gives none.
+fn keep_replaced(pending: &PendingReset, aside: &Path, seal: &SealRef) -> Result<Option<PathBuf>> {
+    let Some(state) = pending.existing().filter(|state| !state.is_empty()) else { return Ok(None) };
+    // Two restores can fall into one second.
+    let file = aside.join(format!("revision-{}.snapshot.gz", state.revision()));
+    fs::private_dir(aside)?;
+    pending.save_existing(&file, seal).context("cannot keep the present state, so nothing was replaced")?;
+    sync(aside.parent().unwrap_or(aside))?;
+    Ok(Some(file))
 }
 
 /// The identity of `state`, whose incarnation ends here.
@@ -293,15 +310,14 @@ async fn open_encryption(source: &Source, keys: &Keys) -> Result<(SealRef, Optio
 }
 
 /// Replaces the identity of the server by that in the snapshot. Returns a note for the user.
-fn take_keys(source: &Source, keys: &OpenKeys) -> Result<String> {
+fn take_keys(source: &Source, keys: &OpenKeys, aside: &Path) -> Result<String> {
     let OpenKeys { cluster, secret } = keys;
     let server_dir = source.server_dir();
     let mut note = "the CAs, service account key and tokens are those of the snapshot".to_owned();
 
     let replaced: Vec<&str> = IDENTITY.into_iter().filter(|name| server_dir.join(name).exists()).collect();
     if !replaced.is_empty() {
-        let aside = server_dir.join(format!("replaced-{}", encryption::now_secs()));
-        fs::private_dir(&aside)?;
+        fs::private_dir(aside)?;
         for name in replaced {
             rename(&server_dir.join(name), &aside.join(name))?;
         }

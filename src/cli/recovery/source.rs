@@ -83,6 +83,14 @@ impl Keys {
         }
     }
 
+    /// Opens the part of a snapshot that is encrypted as a whole.
+    fn decrypt(&self, bytes: &[u8]) -> Result<Vec<u8>> {
+        let keys = self
+            .cluster()
+            .context("it is encrypted with the server token from when it was saved: set --token to that token")?;
+        skiff_security::sealed::open(&keys.snapshot_key, bytes)?.context("it was changed after it was saved")
+    }
+
     /// The EncryptionConfiguration that was in use.
     pub fn rules(&self) -> Result<Option<Config>> {
         let text = self.cluster().and_then(|keys| keys.encryption_config.as_deref());
@@ -173,11 +181,17 @@ impl Source {
         let sealed = store::read_snapshot_keys(path)?.map(|bytes| SealedKeys::parse(&bytes)).transpose()?;
         let keys = sealed.as_ref().map_or(Ok(Keys::Absent), |sealed| self.unlock(sealed))?;
 
+        let decrypted = store::read_encrypted_snapshot(path)?.map(|bytes| keys.decrypt(&bytes)).transpose()?;
+        let read = |seal: SealRef| match &decrypted {
+            Some(bytes) => store::read_decrypted_snapshot(bytes, path, &seal),
+            None => store::read_snapshot(path, &seal),
+        };
+
         // This machine's configuration comes first, because it knows where the KMS plugins are. It may lack an old key,
         // or have another one under the same name.
-        let mut state = store::read_snapshot(path, &self.seal(&keys, self.rules()?).await?);
+        let mut state = read(self.seal(&keys, self.rules()?).await?);
         if let (Err(_), Some(rules)) = (&state, keys.rules()?) {
-            state = store::read_snapshot(path, &self.seal(&keys, Some(rules)).await?);
+            state = read(self.seal(&keys, Some(rules)).await?);
         }
 
         let state = match (state, &keys) {

@@ -5,6 +5,7 @@
 //! server's node is replaced unasked. A directory that is older than a backup is a question for the user.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,7 +20,6 @@ use super::{ephemeral, snapshots, text};
 use skiff_admin::output::print;
 use skiff_base::beneath::Dir;
 use skiff_base::fs;
-use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::path_of;
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
 use skiff_config::volume::Named;
@@ -28,7 +28,7 @@ use skiff_object::ObjectRef;
 use skiff_object::kind::{NODE, POD};
 use skiff_object::view::Node;
 use skiff_recovery::{Origin, SiteSnapshot, drill};
-use skiff_volume_api::backups::{BackupPhase, BackupState, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::last_change::{EXPECTS_CURRENT, LastChange};
 use skiff_volume_api::newest::UNASKED;
@@ -56,6 +56,8 @@ struct Record {
     is_unasked: bool,
     /// The directories that this machine had before any pod started, until they are compared with the backups.
     last_changes: Option<BTreeMap<String, LastChange>>,
+    /// Their inodes. A restore of a volume puts another directory at the path.
+    inodes: BTreeMap<String, u64>,
     #[serde(flatten)]
     uncompared: Uncompared,
 }
@@ -64,6 +66,12 @@ impl Record {
     fn read(path: &Path) -> Result<Self> {
         let Some(json) = fs::read_if_exists(path)? else { return Ok(Self::default()) };
         serde_json::from_str(&json).with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Forgets what was found in the directories that have been replaced since.
+    fn forget_replaced(&mut self) {
+        let is_same = |path: &str| self.inodes.get(path).is_none_or(|known| inode_of(path) == Some(*known));
+        self.last_changes.iter_mut().for_each(|all| all.retain(|path, _| is_same(path)));
     }
 
     fn write(&self, path: &Path) -> Result<()> {
@@ -135,14 +143,14 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
     fs::private_dir(&data_dir.join("server"))?;
     let record = data_dir.join(RESTORE_RECORD);
     let previous = fs::read_if_exists(&record)?;
-    let volumes = snapshot.volumes();
-    let held_paths =
-        volumes.iter().filter(|volume| is_backed_up(volume)).filter_map(|it| path_of(it)).map(PathBuf::from);
+    // All are held, since the first backup of a volume may have followed the snapshot.
+    let paths: Vec<String> = snapshot.volumes().iter().filter_map(|volume| path_of(volume)).collect();
     Record {
         origin: snapshot.origin().clone(),
         is_unasked: flags.snapshot.is_none(),
-        last_changes: Some(last_changes(volumes.iter().filter_map(|it| path_of(it)).collect())),
-        uncompared: Uncompared { held_paths: held_paths.collect() },
+        inodes: paths.iter().filter_map(|path| Some((path.clone(), inode_of(path)?))).collect(),
+        uncompared: Uncompared { held_paths: paths.iter().map(PathBuf::from).collect() },
+        last_changes: Some(last_changes(paths)),
     }
     .write(&record)?;
 
@@ -159,8 +167,8 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
     restored
 }
 
-fn is_backed_up(volume: &Volume) -> bool {
-    BackupState::of(volume.meta()).is_some_and(|state| state.last_backup_time.is_some())
+fn inode_of(path: &str) -> Option<u64> {
+    std::fs::metadata(path).ok().map(|meta| meta.ino())
 }
 
 /// A directory that cannot be read now is left to its node, since its disk may be mounted later.
@@ -196,6 +204,10 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
 
     let record_file = flags.data_dir()?.join(RESTORE_RECORD);
     let mut record = Record::read(&record_file)?;
+    record.forget_replaced();
+    if flags.keep_directories {
+        record.last_changes = None;
+    }
     let mut lost = replaced_nodes(flags, &api, &inventory, &own).await?;
     lost.extend(lost_server(&api, &record.origin, &own).await?);
     for node in &lost {
@@ -235,16 +247,13 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
         }
     }
 
-    // The question is asked once, so that repeating the command is the answer that keeps the directories.
-    if record.last_changes.take().is_some() {
-        record.write(&record_file)?;
-        ensure!(
-            stale.is_empty(),
-            "the cluster runs, but these claims have directories that may be older than their backups: {}. Their pods \
-             wait. Restore the backups that are named above, or keep the directories. Then repeat this command",
-            text::joined(&stale)
-        );
-    }
+    ensure!(
+        stale.is_empty(),
+        "the cluster runs, but these claims have directories that may be older than their backups: {}. Their pods \
+         wait. Restore the backups that are named above, and repeat this command. To keep the directories instead, add \
+         --keep-directories",
+        text::joined(&stale)
+    );
 
     // No run can restore these, so they are no failure.
     let uncovered: Vec<&Excluded> = inventory.excluded.iter().filter(|it| it.why.is_surprising()).collect();
@@ -283,8 +292,9 @@ async fn stale_directories(
 ) -> Result<Vec<Named>> {
     let Some(last_changes) = &record.last_changes else { return Ok(Vec::new()) };
 
-    // The first backup of a volume may have followed the snapshot.
-    let kept = volumes.iter().filter(|volume| !volume.missing && !volume.is_ephemeral);
+    // Pods may be writing to a directory that an earlier run has released.
+    let is_held = |volume: &LocalVolume| record.uncompared.held_paths.contains(Path::new(&volume.path));
+    let kept = volumes.iter().filter(|volume| !volume.missing && !volume.is_ephemeral && is_held(volume));
     let requests = kept.map(|volume| {
         let last_change = last_changes.get(&volume.path).map(|LastChange(nanos)| nanos.to_string());
         Request::restore_if_missing(&volume.named()).with_annotation(EXPECTS_CURRENT, last_change.unwrap_or_default())

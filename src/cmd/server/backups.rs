@@ -51,6 +51,9 @@ pub fn start_snapshots(server: &Server, keyring: &Arc<Keyring>) -> Result<Arc<Ba
     if let Some(repositories) = &server.repositories {
         backup.copy_beside(repositories.clone());
     }
+    if let Some(volumes) = &config.volume_backups {
+        backup.keep_as_long_as(volumes.retention);
+    }
     // Snapshots of the state that needs repair must not displace the older ones.
     if !config.is_safe_mode {
         backup.start(&server.http);

@@ -3,6 +3,7 @@
 //! The formats are k3s's: `K10<hash>::<user>:<secret>` and, for bootstrap tokens, `K10<hash>::<id>.<secret>`. A joining
 //! machine verifies the server's CA with the hash, and the server authenticates the machine with the secret.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
@@ -101,7 +102,20 @@ impl JoinToken {
         !self.secret.is_empty() && same_secret(self.secret.as_bytes(), offered.as_bytes())
     }
 
-    /// Whether the CA certificate matches the hash. A plain secret matches any.
+    /// Fails for a secret that is quickly guessed. Whoever has a snapshot can try guesses without limit.
+    pub fn check_strength(&self) -> Result<(), &'static str> {
+        let is_number = self.secret.bytes().all(|byte| byte.is_ascii_digit());
+        let is_short = self.secret.chars().count() < if is_number { 16 } else { 8 };
+        if is_short || self.secret.chars().collect::<BTreeSet<_>>().len() < 5 {
+            return Err(
+                "it is too easy to guess: use at least 8 characters of which 5 differ, or 16 if all are digits. \
+                        `skiff token generate` prints a good one",
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether the CA certificate matches the hash. A plain secret matches any, so it needs a [proof](crate::join_proof).
     pub fn accepts_authority(&self, authority_pem: &str) -> bool {
         self.authority_hash.is_empty() || self.authority_hash == hash(authority_pem)
     }
@@ -133,6 +147,14 @@ pub fn hash(authority_pem: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_that_is_quickly_guessed_is_weak() {
+        for weak in ["", "1234", "secret", "123456789012", "abababababab", "K10abc::server:1234"] {
+            assert!(JoinToken::parse(weak).check_strength().is_err(), "{weak}");
+        }
+        assert_eq!(JoinToken::parse("open-sesame").check_strength(), Ok(()));
+    }
 
     #[test]
     fn a_byte_order_mark_is_no_part_of_a_token() {

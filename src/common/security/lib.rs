@@ -11,6 +11,7 @@ mod der;
 pub mod dynamic_certificate;
 pub mod encryption;
 pub mod join;
+pub mod join_proof;
 pub mod jwt;
 pub mod keys;
 pub mod kubeconfig;

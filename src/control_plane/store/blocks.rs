@@ -23,6 +23,8 @@ const SUMMARY: u8 = 2;
 const PACKED_RECORDS: u8 = 3;
 /// The cluster's keys, which the store does not interpret.
 const KEYS: u8 = 4;
+/// A part of a whole snapshot file that the caller has encrypted. An empty block ends these.
+const ENCRYPTED: u8 = 5;
 
 const WHAT: &str = "a block of a snapshot";
 const BLOCK_BYTES: usize = 256 << 10;
@@ -62,6 +64,10 @@ impl Block {
 
     pub fn is_keys(&self) -> bool {
         self.kind == KEYS
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.kind == ENCRYPTED
     }
 
     /// Calls `take` for each record of the block.
@@ -111,26 +117,13 @@ pub(super) fn write(
     seal: &dyn Seal,
     pack: bool,
 ) -> Result<Summary, Failure> {
-    if keys.len() > BLOCK_BYTES_MAX {
-        return Err(io::Error::other("the cluster's keys are larger than 4 MiB").into());
-    }
-
     let format = match seal.generation() {
         _ if !keys.is_empty() => WITH_KEYS,
         _ if pack => PACKED,
         0 => PLAIN,
         _ => SEALED,
     };
-    let mut head = [&MAGIC[..], &[format]].concat();
-    if format >= PACKED {
-        head.extend(checksum(&head).to_le_bytes());
-    }
-    output.write_all(&head)?;
-
-    // The keys come first, because a reader needs them to decrypt the records.
-    if !keys.is_empty() {
-        put_block(output, KEYS, keys)?;
-    }
+    put_start(output, format, keys)?;
 
     let mut records = Vec::with_capacity(BLOCK_BYTES + 8192);
     let mut sum = 0u64;
@@ -147,6 +140,26 @@ pub(super) fn write(
     let summary = Summary::of(base, sum);
     put_block(output, SUMMARY, &summary.encode())?;
     Ok(summary)
+}
+
+/// Writes `keys`, and then `encrypted` in place of the state.
+pub(super) fn write_encrypted(output: &mut dyn Write, keys: &[u8], encrypted: &[u8]) -> io::Result<()> {
+    put_start(output, WITH_KEYS, keys)?;
+    encrypted.chunks(BLOCK_BYTES).chain([&[][..]]).try_for_each(|part| put_block(output, ENCRYPTED, part))
+}
+
+fn put_start(output: &mut dyn Write, format: u8, keys: &[u8]) -> io::Result<()> {
+    if keys.len() > BLOCK_BYTES_MAX {
+        return Err(io::Error::other("the cluster's keys are larger than 4 MiB"));
+    }
+    let mut head = [&MAGIC[..], &[format]].concat();
+    if format >= PACKED {
+        head.extend(checksum(&head).to_le_bytes());
+    }
+    output.write_all(&head)?;
+
+    // The keys come first, because a reader needs them to decrypt the records.
+    if keys.is_empty() { Ok(()) } else { put_block(output, KEYS, keys) }
 }
 
 /// Encodes one block of `objects`, compressed if that makes it shorter.
@@ -196,7 +209,7 @@ pub(super) fn next(input: &mut dyn Read) -> io::Result<Result<Block, WireError>>
         return Ok(Err(WireError::Checksum { what: WHAT }));
     }
     Ok(match kind {
-        RECORDS | SUMMARY | PACKED_RECORDS | KEYS => Ok(Block { kind, bytes }),
+        RECORDS | SUMMARY | PACKED_RECORDS | KEYS | ENCRYPTED => Ok(Block { kind, bytes }),
         other => Err(WireError::Value { what: WHAT, value: other.into() }),
     })
 }

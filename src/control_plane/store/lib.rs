@@ -194,6 +194,16 @@ pub fn read_snapshot(path: &std::path::Path, seal: &SealRef) -> Result<State, Sn
     snapshot::load(&*SystemDisk::shared(), path, seal).map(|base| base.state)
 }
 
+/// Returns what [`Export::write_encrypted`] has encrypted, or `None` for another snapshot.
+pub fn read_encrypted_snapshot(path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
+    snapshot::encrypted(&*SystemDisk::shared(), path)
+}
+
+/// As [`read_snapshot`], for the decrypted result of [`read_encrypted_snapshot`].
+pub fn read_decrypted_snapshot(bytes: &[u8], path: &Path, seal: &SealRef) -> Result<State, SnapshotError> {
+    snapshot::load_decrypted(bytes, path, seal).map(|base| base.state)
+}
+
 /// The keys that [`Export::write`] put into a snapshot file. `None` for the snapshots of earlier versions.
 pub fn read_snapshot_keys(path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
     snapshot::keys(&*SystemDisk::shared(), path)
@@ -205,6 +215,7 @@ pub fn read_snapshot_members(path: &Path) -> Result<Members, SnapshotError> {
 }
 
 /// The state at one revision, with the encryption settings of that moment.
+#[derive(Clone)]
 pub struct Export {
     base: snapshot_state::SnapshotState,
     seal: SealRef,
@@ -231,6 +242,20 @@ impl Export {
         let write = move || snapshot::export(&*SystemDisk::shared(), &path, &self.base, &keys, &*self.seal, packing);
         Scope::blocking(write).await?;
         Ok(revision)
+    }
+
+    /// As [`Self::write`], but everything after `keys` passes through `encrypt`.
+    pub async fn write_encrypted(
+        self,
+        path: PathBuf,
+        compress: bool,
+        keys: Vec<u8>,
+        encrypt: impl FnOnce(&[u8]) -> std::io::Result<Vec<u8>> + Send + 'static,
+    ) -> Result<(), SnapshotError> {
+        let packing = if compress { snapshot::Packing::Gzip } else { snapshot::Packing::None };
+        let disk = SystemDisk::shared();
+        let write = move || snapshot::export_encrypted(&*disk, &path, &self.base, &keys, &*self.seal, packing, encrypt);
+        Scope::blocking(write).await.map(drop)
     }
 }
 

@@ -74,6 +74,12 @@ impl PendingReset {
         self.existing.as_ref().ok().map(|base| &base.state)
     }
 
+    /// Saves the state in the directory as a snapshot without keys. Does nothing if it cannot be read.
+    pub fn save_existing(&self, path: &Path, seal: &SealRef) -> Result<(), SnapshotError> {
+        let Ok(base) = &self.existing else { return Ok(()) };
+        snapshot::export(&*self.disk, path, base, &[], &**seal, snapshot::Packing::Gzip).map(drop)
+    }
+
     /// Writes this object together with the new state, at its first revision.
     pub fn add(&mut self, key: Key, payload: Payload) {
         self.added.push((key, payload));

@@ -40,6 +40,8 @@ pub enum SnapshotError {
     Newer { path: PathBuf, found: char },
     #[error("cannot decrypt snapshot {}: add the key to this server's keys or name the file that contains it", path.display())]
     Locked { path: PathBuf, source: WireError },
+    #[error("snapshot {} is encrypted with the server token", path.display())]
+    Encrypted { path: PathBuf },
 }
 
 /// How a snapshot is compressed.
@@ -103,6 +105,33 @@ pub(super) fn export(
     seal: &dyn Seal,
     packing: Packing,
 ) -> Result<Summary, SnapshotError> {
+    put(disk, path, packing, |output| blocks::write(output, base, keys, seal, packing == Packing::Blocks))
+}
+
+/// As [`export`]. The file has `keys`, and then what `encrypt` makes of a compressed snapshot.
+pub(super) fn export_encrypted(
+    disk: &dyn Disk,
+    path: &Path,
+    base: &SnapshotState,
+    keys: &[u8],
+    seal: &dyn Seal,
+    packing: Packing,
+    encrypt: impl FnOnce(&[u8]) -> io::Result<Vec<u8>>,
+) -> Result<Summary, SnapshotError> {
+    put(disk, path, packing, |output| {
+        let mut inner = GzEncoder::new(Vec::new(), Compression::default());
+        let summary = blocks::write(&mut inner, base, &[], seal, false)?;
+        blocks::write_encrypted(output, keys, &encrypt(&inner.finish()?)?)?;
+        Ok(summary)
+    })
+}
+
+fn put(
+    disk: &dyn Disk,
+    path: &Path,
+    packing: Packing,
+    content: impl FnOnce(&mut dyn Write) -> Result<Summary, Failure>,
+) -> Result<Summary, SnapshotError> {
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => SnapshotError::Full { path: path.to_owned() },
         _ => SnapshotError::Write { path: path.to_owned(), source },
@@ -111,7 +140,7 @@ pub(super) fn export(
     partial.push(PARTIAL);
     let partial = PathBuf::from(partial);
     let place = || disk.rename(&partial, path).and_then(|()| disk.sync_dir(path.parent().unwrap_or(Path::new("/"))));
-    let written = disk.create(&partial).map_err(Failure::Io).and_then(|file| write(file, base, keys, seal, packing));
+    let written = disk.create(&partial).map_err(Failure::Io).and_then(|file| write(file, packing, content));
     let written = written.and_then(|summary| place().map(|()| summary).map_err(Failure::Io));
     written.inspect_err(|_| drop(disk.remove(&partial))).map_err(|failure| match failure {
         Failure::Io(source) => failed(source),
@@ -148,15 +177,39 @@ fn list_by(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
 
 /// Reads and verifies the snapshot at `path`.
 pub(super) fn load(disk: &dyn Disk, path: &Path, seal: &SealRef) -> Result<SnapshotState, SnapshotError> {
+    load_from(open_blocks(disk, path)?, path, seal)
+}
+
+/// As [`load`], for what [`export_encrypted`] has passed to its `encrypt`.
+pub(super) fn load_decrypted(bytes: &[u8], path: &Path, seal: &SealRef) -> Result<SnapshotState, SnapshotError> {
+    load_from(after_head(Box::new(MultiGzDecoder::new(bytes)), path)?, path, seal)
+}
+
+/// Returns the encrypted part of the snapshot at `path`, or `None` if the snapshot is not encrypted as a whole.
+pub(super) fn encrypted(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
+    let mut input = open_blocks(disk, path)?;
+    let mut bytes = Vec::new();
+    loop {
+        let block = blocks::next(&mut *input).map_err(|source| unreadable(path, source))?;
+        match block.map_err(|source| damaged(path, source))? {
+            block if block.is_keys() => (),
+            block if !block.is_encrypted() => return Ok(None),
+            block if block.bytes.is_empty() => return Ok(Some(bytes)),
+            block => bytes.extend(block.bytes),
+        }
+    }
+}
+
+fn load_from(input: Box<dyn Read + '_>, path: &Path, seal: &SealRef) -> Result<SnapshotState, SnapshotError> {
     let damaged = |source| damaged(path, source);
     let mut loader = Loader::new(seal.clone());
-    let summary = read(disk, path, |block| block.records(|record| loader.add(record).map(drop)).map_err(damaged))?;
+    let summary = read(input, path, |block| block.records(|record| loader.add(record).map(drop)).map_err(damaged))?;
     Summary::decode(&summary).and_then(|summary| loader.finish(summary)).map_err(damaged)
 }
 
 /// Verifies the checksums of the snapshot at `path` and returns its summary.
 pub(super) fn check(disk: &dyn Disk, path: &Path) -> Result<Summary, SnapshotError> {
-    let summary = read(disk, path, |_| Ok(()))?;
+    let summary = read(open_blocks(disk, path)?, path, |_| Ok(()))?;
     Summary::decode(&summary).map_err(|source| damaged(path, source))
 }
 
@@ -170,17 +223,19 @@ pub(super) fn keys(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Snap
 
 /// Calls `take` for each block of records and returns the summary.
 fn read(
-    disk: &dyn Disk,
+    mut input: Box<dyn Read + '_>,
     path: &Path,
     mut take: impl FnMut(&Block) -> Result<(), SnapshotError>,
 ) -> Result<Vec<u8>, SnapshotError> {
     let damaged = |source| damaged(path, source);
     let unreadable = |source| unreadable(path, source);
-    let mut input = open_blocks(disk, path)?;
     loop {
         let block = blocks::next(&mut *input).map_err(unreadable)?.map_err(damaged)?;
         if block.is_keys() {
             continue;
+        }
+        if block.is_encrypted() {
+            return Err(SnapshotError::Encrypted { path: path.to_owned() });
         }
         if !block.is_summary() {
             take(&block)?;
@@ -196,7 +251,10 @@ fn read(
 
 /// Opens the file and reads its header.
 fn open_blocks(disk: &dyn Disk, path: &Path) -> Result<Box<dyn Read>, SnapshotError> {
-    let mut input = open(disk, path).map_err(|source| unreadable(path, source))?;
+    after_head(open(disk, path).map_err(|source| unreadable(path, source))?, path)
+}
+
+fn after_head<'a>(mut input: Box<dyn Read + 'a>, path: &Path) -> Result<Box<dyn Read + 'a>, SnapshotError> {
     match blocks::head(&mut *input).map_err(|source| unreadable(path, source))? {
         Head::Known => Ok(input),
         Head::Newer(found) => Err(SnapshotError::Newer { path: path.to_owned(), found }),
@@ -234,18 +292,15 @@ fn open(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn Read>> {
 
 fn write(
     file: Box<dyn DiskFile>,
-    base: &SnapshotState,
-    keys: &[u8],
-    seal: &dyn Seal,
     packing: Packing,
+    content: impl FnOnce(&mut dyn Write) -> Result<Summary, Failure>,
 ) -> Result<Summary, Failure> {
     let mut output = FileWriter { file, offset: 0 };
     let summary = match packing {
-        Packing::None => blocks::write(&mut output, base, keys, seal, false)?,
-        Packing::Blocks => blocks::write(&mut output, base, keys, seal, true)?,
+        Packing::None | Packing::Blocks => content(&mut output)?,
         Packing::Gzip => {
             let mut packed = GzEncoder::new(output, Compression::default());
-            let summary = blocks::write(&mut packed, base, keys, seal, false)?;
+            let summary = content(&mut packed)?;
             output = packed.finish()?;
             summary
         }

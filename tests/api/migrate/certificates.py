@@ -124,14 +124,14 @@ class Cluster(contextlib.ExitStack):
 def cas_rotate_one_server_at_a_time(work):
     with Cluster(work) as cluster:
         cluster.add("one")
-        skiff(*as_admin(work / "one", "token", "rotate", "--new-token=first"))
-        token = until("the token is saved", lambda: (it := skiff("token", "-d", work / "one").strip()).endswith(":first") and it)
+        skiff(*as_admin(work / "one", "token", "rotate", "--new-token=first-token"))
+        token = until("the token is saved", lambda: (it := skiff("token", "-d", work / "one").strip()).endswith(":first-token") and it)
         join = (f"--server=https://127.0.0.1:{cluster.ports['one']}", f"--token={token}")
         cluster.add("two", *join)
         cluster.add("witness", "--witness", *join)
         cluster.rotate()
-        retry("the token is rotated", lambda: skiff(*as_admin(work / "one", "token", "rotate", "--new-token=second")))
-        until("the stored token is still readable", lambda: skiff("token", "-d", work / "two").endswith(":second\n"))
+        retry("the token is rotated", lambda: skiff(*as_admin(work / "one", "token", "rotate", "--new-token=second-token")))
+        until("the stored token is still readable", lambda: skiff("token", "-d", work / "two").endswith(":second-token\n"))
 
 
 def cas_rotate_with_the_state_in_etcd(work):

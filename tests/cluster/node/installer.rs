@@ -171,7 +171,7 @@ fn what_no_init_system_can_pass_on_is_refused_by_name() {
     let it = Installation::new("skiff-test-refused", "sh");
     for (args, variable, told) in [
         (&["server"][..], ("SKIFF_S3_REGION", "a\nSKIFF_X=b"), "SKIFF_S3_REGION contains a line break"),
-        (&["server", "--token", "a\n"], ("A", ""), "the value of --token contains a line break"),
+        (&["server", "--tls-san", "a\n"], ("A", ""), "the value of --tls-san contains a line break"),
         (&["server", "--help"], ("A", ""), "`skiff server --help` and"),
         (&[], ("SKIFF_INSTALL_EXEC", "--a 'b"), "SKIFF_INSTALL_EXEC: a quote is not closed"),
     ] {

@@ -81,7 +81,7 @@ END
 }
 
 removal() {
-  on 1 'skiff uninstall'
+  on 1 'skiff uninstall --yes'
   is "what is left" end "$(on 1 "ls -d /etc/init.d/skiff /etc/runlevels/*/skiff /var/lib/skiff /etc/skiff /usr/local/bin/* 2>/dev/null || true
     pidof skiff supervise-daemon containerd pause || true; find /sys/fs/cgroup -name '*kubepods*'; echo end")"
 }

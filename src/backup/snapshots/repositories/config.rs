@@ -1,11 +1,15 @@
 //! The settings of volume backups.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::SnapshotSchedule;
 use crate::s3::S3Config;
+use skiff_object::Timestamp;
 use skiff_volume_api::jobs::Limits;
+
+const DAY_SECS: i64 = 86_400;
 
 #[derive(Clone, Debug)]
 pub struct VolumeBackupConfig {
@@ -37,6 +41,32 @@ pub struct Retention {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a count above 0, or counts such as last=3,daily=7,weekly=4,monthly=6")]
 pub struct InvalidRetention;
+
+impl Retention {
+    /// Returns the newest item of each day, week and month that stays. An item can appear once for each of these.
+    pub fn newest_of_periods<'a, T>(&self, newest_first: &'a [T], time_of: impl Fn(&T) -> Timestamp) -> Vec<&'a T> {
+        let mut kept = Vec::new();
+        for (periods, period_of) in [(self.daily, day as fn(_) -> _), (self.weekly, week), (self.monthly, month)] {
+            let mut seen = HashSet::new();
+            let newest = newest_first.iter().filter(|item| seen.insert(period_of(time_of(item))));
+            kept.extend(newest.take(periods.try_into().unwrap_or(usize::MAX)));
+        }
+        kept
+    }
+}
+
+pub fn day(time: Timestamp) -> String {
+    time.as_secs().div_euclid(DAY_SECS).to_string()
+}
+
+/// Weeks begin on Monday, and 1970 began on a Thursday.
+fn week(time: Timestamp) -> String {
+    (time.as_secs().div_euclid(DAY_SECS) + 3).div_euclid(7).to_string()
+}
+
+fn month(time: Timestamp) -> String {
+    time.to_string().chars().take("YYYY-MM".len()).collect()
+}
 
 impl FromStr for Retention {
     type Err = InvalidRetention;

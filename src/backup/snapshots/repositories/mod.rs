@@ -36,7 +36,7 @@ use skiff_restic::{Backend, Body};
 use skiff_volume_api::backups::RepositoryId;
 use skiff_volume_api::jobs::{Access, REPOSITORIES_PATH, TICKET_HEADER};
 
-pub use config::{Destination, Retention, VolumeBackupConfig};
+pub use config::{Destination, Retention, VolumeBackupConfig, day};
 pub(crate) use directory::Directory;
 pub use error::Error;
 pub(crate) use generations::Generation;

@@ -85,6 +85,7 @@ impl Target {
             .translate_settings(&server, std::mem::take(&mut plan.flags.0))
             .context("cannot use the source's settings")?;
         plan.warnings.extend(merged.warnings);
+        plan.warnings.extend(merged.refused.iter().map(|refused| refused.why.clone()));
         // The server would not start. k3s may have these in a Secret, in variables, or masked in its command line.
         let lacks_bucket =
             ["s3-bucket", "s3-access-key", "s3-secret-key"].iter().any(|name| plan.flags.last(name).is_none());
@@ -114,6 +115,10 @@ impl Target {
             });
             !values.is_empty()
         });
+        // The new server must not start without a protection of the old one, unless --skip-setting drops it.
+        for refused in merged.refused.iter().filter(|refused| refused.is_protection) {
+            plan.flags.add(refused.flag, &refused.value);
+        }
         if self.data_dir != Path::new(DATA_DIR) {
             plan.flags.add("data-dir", &self.data_dir.to_string_lossy());
         }

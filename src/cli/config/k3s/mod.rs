@@ -3,17 +3,20 @@
 //! A flag of skiff wins over a row of the same name. Warnings never contain values, which may be secrets. No file of
 //! k3s is read unless a flag names it.
 
+mod harmless;
 mod table;
 
 use anyhow::{Result, anyhow};
 
 use super::merge::{boolean, find_flag};
+use super::protections;
 use super::values::DurationValue;
+use harmless::HARMLESS;
 use table::{ANY, ARGUMENTS, OPTIONS, Rule, SWITCHES};
 
 /// A flag that only k3s has.
 pub struct Flag {
-    name: &'static str,
+    pub name: &'static str,
     rule: Rule,
     pub is_switch: bool,
 }
@@ -22,6 +25,10 @@ pub enum Translation {
     /// A flag of skiff and its value.
     Set(String, String),
     Warning(String),
+    /// The setting restricts or protects something, and would have no effect.
+    Refusal(String),
+    /// The same may be true of this argument of a component, which skiff does not know.
+    Unknown(String),
     Nothing,
 }
 
@@ -34,6 +41,11 @@ impl Flag {
         [(SWITCHES, true), (OPTIONS, false)].into_iter().find_map(|(rows, is_switch)| {
             rows.iter().find(|row| row.0 == name).map(|&(name, rule)| Self { name, rule, is_switch })
         })
+    }
+
+    /// Returns skiff's name for the flag, if only the name differs.
+    pub fn renamed(&self) -> Option<&'static str> {
+        if let Rule::Renamed(flag) = self.rule { Some(flag) } else { None }
     }
 
     /// What this flag with `value` means to the subcommand `command`.
@@ -59,6 +71,10 @@ fn apply(rule: Rule, name: &str, value: &str, command: &clap::Command) -> Result
             4.. => set("log-level", "info,skiff=debug"),
         },
         Rule::Ignored(advice) => Translation::Warning(format!("ignoring --{name}: {advice}")),
+        Rule::RefusedUnless(is_met, _) if is_met(value) => Translation::Nothing,
+        Rule::Refused(instead) | Rule::RefusedUnless(_, instead) => {
+            Translation::Refusal(protections::refusal(&format!("--{name}"), instead))
+        }
         Rule::Arguments(prefixes) => argument(name, prefixes, value, command)?,
     })
 }
@@ -80,8 +96,24 @@ fn argument(name: &str, prefixes: &[&str], argument: &str, command: &clap::Comma
     let is_usable = |it: &Translation| !matches!(it, Translation::Set(flag, _) if find_flag(command, flag).is_none());
     Ok(translation.filter(is_usable).unwrap_or_else(|| {
         let help = format!("`skiff {} --help` lists its settings", command.get_name());
-        Translation::Warning(format!("ignoring --{name} {key}: skiff has no equivalent; {help}"))
+        if is_harmless(name, key, value) {
+            Translation::Warning(format!("ignoring --{name} {key}: skiff has no equivalent; {help}"))
+        } else {
+            Translation::Unknown(format!(
+                "skiff has no equivalent of --{name} {key}, which may restrict or protect something: remove it; {help}"
+            ))
+        }
     }))
+}
+
+fn is_harmless(name: &str, key: &str, value: &str) -> bool {
+    match key {
+        // To turn a feature or an API off is a common way to avoid a vulnerability.
+        "feature-gates" | "runtime-config" => !value.contains("=false"),
+        _ => {
+            HARMLESS.iter().any(|(of, starts)| [name, ANY].contains(of) && starts.iter().any(|it| key.starts_with(it)))
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The flags of k3s that skiff does not have under the same name, and what becomes of each.
 
-use Rule::{Arguments, Ignored, Implied, Renamed, Seconds, Sets, Verbosity};
+use crate::protections::{FIXED_CIPHERS, FIXED_VERSIONS, KUBELET_ADDRESS, allows_own_ciphers, is_everywhere};
+use Rule::{Arguments, Ignored, Implied, Refused, RefusedUnless, Renamed, Seconds, Sets, Verbosity};
 
 #[derive(Clone, Copy)]
 pub enum Rule {
@@ -18,14 +19,18 @@ pub enum Rule {
     Implied,
     /// Ignored with this advice.
     Ignored(&'static str),
+    /// It restricts or protects something, so it stops the start with this advice.
+    Refused(&'static str),
+    /// The same, except for the values that skiff meets anyway.
+    RefusedUnless(fn(&str) -> bool, &'static str),
 }
 
-const OWN_NETWORK: Rule = Ignored("use --flannel-backend, or set it to none and install a CNI plugin");
+const OWN_NETWORK: Rule = Refused("use --flannel-backend, or set it to none and install a CNI plugin");
 const STDERR: Rule = Ignored("skiff logs to standard error; use --log-level and --log-format");
 const ONE_PORT: Rule = Ignored("skiff serves everything at --bind-address and --https-listen-port");
 const METRICS: Rule = Ignored("use /metrics of the API server");
 const NO_CLOUD: Rule = Ignored("skiff has no cloud controller manager; deploy that of your provider");
-const VPN: Rule = Ignored("start the VPN yourself and set --flannel-iface, or use --flannel-backend wireguard-native");
+const VPN: Rule = Refused("start the VPN yourself and set --flannel-iface, or use --flannel-backend wireguard-native");
 const ADDRESSES: Rule = Ignored("use --node-ip and --node-external-ip");
 const CONTROLLERS: Rule = Arguments(&[
     "cluster-cidr",
@@ -45,13 +50,13 @@ pub static SWITCHES: &[(&str, Rule)] = &[
     ("alsologtostderr", Implied),
     ("cluster-init", Implied),
     ("debug", Sets("log-level", "info,skiff=debug")),
-    ("disable-apiserver", Ignored("use --witness for a server that only votes")),
+    ("disable-apiserver", Refused("use --witness for a server that only votes")),
     ("disable-apiserver-lb", Ignored("agents always connect to all servers; remove it")),
     (
         "disable-cloud-controller",
         Ignored("skiff has none; for an external one, set --cloud-provider external on all nodes"),
     ),
-    ("disable-etcd", Ignored("every server stores the state, unless --datastore-endpoint is set")),
+    ("disable-etcd", Refused("every server stores the state, unless --datastore-endpoint is set")),
     ("disable-selinux", Implied),
     ("docker", Ignored("run cri-dockerd and set --container-runtime-endpoint")),
     ("enable-pprof", Ignored("skiff is not a Go program; use perf")),
@@ -67,7 +72,7 @@ pub static SWITCHES: &[(&str, Rule)] = &[
     ("multi-cluster-cidr", Ignored("Kubernetes no longer has ClusterCIDR objects; use --cluster-cidr")),
     ("no-flannel", Sets("flannel-backend", "none")),
     ("prefer-bundled-bin", Ignored("--runtime-source chooses the container runtime")),
-    ("rootless", Ignored("a node requires root; a server with --disable-agent does not")),
+    ("rootless", Refused("a node requires root; a server with --disable-agent does not")),
     ("supervisor-metrics", METRICS),
     ("tls-san-security", Implied),
     ("with-node-id", Ignored("set a unique --node-name")),
@@ -79,7 +84,7 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("airgap-extra-registry", Ignored("use --system-default-registry")),
     ("apiserver-bind-address", ONE_PORT),
     ("apiserver-port", ONE_PORT),
-    ("bind-address", Ignored("the kubelet listens on all addresses; restrict --kubelet-port with a firewall")),
+    ("bind-address", RefusedUnless(is_everywhere, KUBELET_ADDRESS)),
     ("cluster-reset-restore-path", Renamed("from")),
     ("cluster-secret", Renamed("token")),
     ("egress-selector-mode", Ignored("agents always open a tunnel to the servers; remove it")),
@@ -193,12 +198,19 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     (ANY, "leader-elect", Implied),
     (ANY, "logging-format=", Renamed("log-format")),
     (ANY, "profiling=false", Implied),
-    (ANY, "tls-cipher-suites=", Ignored("skiff offers only ECDHE suites with AES-GCM or ChaCha20-Poly1305")),
+    (ANY, "tls-cipher-suites=", RefusedUnless(allows_own_ciphers, FIXED_CIPHERS)),
+    (ANY, "tls-min-version=VersionTLS10", Implied),
+    (ANY, "tls-min-version=VersionTLS11", Implied),
     (ANY, "tls-min-version=VersionTLS12", Implied),
+    (ANY, "tls-min-version=", Refused(FIXED_VERSIONS)),
     (ANY, "v=", Verbosity),
     ("helm-controller-arg", "default-job-image=", Renamed("helm-job-image")),
+    ("kube-apiserver-arg", "allow-privileged=true", Implied),
+    ("kube-apiserver-arg", "bind-address=", RefusedUnless(is_everywhere, "use --bind-address")),
+    ("kube-apiserver-arg", "enable-bootstrap-token-auth=true", Implied),
     ("kube-apiserver-arg", "service-cluster-ip-range=", Renamed("service-cidr")),
     ("kube-controller-manager-arg", "bind-address=", METRICS),
+    ("kubelet-arg", "address=", RefusedUnless(is_everywhere, KUBELET_ADDRESS)),
     ("kubelet-arg", "config=", Renamed("kubelet-config")),
     ("kubelet-arg", "config-dir=", Renamed("kubelet-config-dir")),
     ("kubelet-arg", "fail-swap-on=false", Implied),
@@ -210,7 +222,7 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     (PROXY, "cluster-cidr=", Ignored("the service proxy uses --cluster-cidr of the servers")),
     (PROXY, "conntrack-", CONNTRACK),
     (PROXY, "detect-local-mode=ClusterCIDR", Implied),
-    (PROXY, "healthz-bind-address=", Ignored("the service proxy answers on port 10256 of all addresses")),
+    (PROXY, "healthz-bind-address=", RefusedUnless(is_everywhere, "close port 10256 with a firewall")),
     (PROXY, "hostname-override=", Ignored("the service proxy uses --node-name")),
     (PROXY, "iptables-", NFTABLES),
     (PROXY, "ipvs-", NFTABLES),

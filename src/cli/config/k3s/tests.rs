@@ -40,7 +40,7 @@ fn every_flag_of_k3s_is_known() {
     for name in include_str!("flags.txt").split_whitespace() {
         match find_flag(cli.find_subcommand("server").unwrap(), name) {
             Some(_) => same += 1,
-            None if matches!(Flag::named(name).expect(name).rule, Rule::Ignored(_)) => ignored += 1,
+            None if matches!(Flag::named(name).expect(name).rule, Rule::Ignored(_) | Rule::Refused(_)) => ignored += 1,
             None => translated += 1,
         }
     }
@@ -86,11 +86,54 @@ fn the_schedulers_configuration_is_taken_from_its_arguments() {
 #[test]
 fn ignored_settings_are_named_without_their_values() {
     let file = "kubelet-arg: [anonymous-auth=true]\nkube-scheduler-arg: [bind-address=0.0.0.0]";
-    let (flags, warnings) = merged("--vpn-auth joinKey=sesame", file);
+    let (flags, warnings) = merged("--etcd-s3-proxy http://me:sesame@proxy", file);
     assert_eq!(flags, "", "an argument of one component does not configure another");
     let names: Vec<_> = warnings.iter().map(|text| &text["ignoring ".len()..text.find(':').unwrap()]).collect();
-    assert_eq!(names, ["--vpn-auth", "--kube-scheduler-arg bind-address", "--kubelet-arg anonymous-auth"]);
+    assert_eq!(names, ["--etcd-s3-proxy", "--kube-scheduler-arg bind-address", "--kubelet-arg anonymous-auth"]);
     assert!(!warnings.concat().contains("sesame"));
+}
+
+#[test]
+fn a_protection_without_an_effect_stops_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let (config, kubelet) = (dir.path().join("config.yaml"), dir.path().join("kubelet.yaml"));
+    std::fs::write(&kubelet, "tlsMinVersion: VersionTLS13").unwrap();
+    let error_of = |role: &str, setting: &str| {
+        std::fs::write(&config, setting).unwrap();
+        let line = ["skiff", role, "-c", config.to_str().unwrap()].map(Into::into);
+        merge(&Cli::command(), line.into()).err().map(|error| format!("{error:#}"))
+    };
+
+    for (role, setting, cause) in [
+        ("server", "vpn-auth: joinKey=sesame", "--vpn-auth asks for a protection"),
+        (
+            "server",
+            "secret-encryption: true",
+            "line 1: the key 'secret-encryption' is unknown: write 'secrets-encryption'",
+        ),
+        ("server", "flannel-backend-type: wireguard-native", "write 'flannel-backend'"),
+        ("server", "kube-apiserver-arg: [tls-min-version=VersionTLS13]", "also accepts TLS 1.2"),
+        (
+            "server",
+            "kube-apiserver-arg: [allow-privileged=false]",
+            "no equivalent of --kube-apiserver-arg allow-privileged",
+        ),
+        ("server", "kube-apiserver-arg: [runtime-config=batch/v1=false]", "no equivalent"),
+        ("agent", "kubelet-arg: [tls-cipher-suites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384]", "all six"),
+        ("agent", "bind-address: 192.0.2.1", "the kubelet listens on all addresses"),
+        ("agent", &format!("kubelet-config: {}", kubelet.display()), "tlsMinVersion asks for a protection"),
+    ] {
+        let error = error_of(role, setting).expect(setting);
+        assert!(error.contains(cause) && !error.contains("sesame"), "{error}");
+    }
+    for setting in [
+        "bind-address: 0.0.0.0",
+        "secret-encryption: false",
+        "flannel-backend-type: vxlan",
+        "kubelet-arg: [streaming-connection-idle-timeout=5m, feature-gates=A=true]",
+    ] {
+        assert_eq!(error_of("agent", setting), None);
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::file::{Settings, read_limited};
 use crate::merge::{boolean, find_flag};
+use crate::protections;
 use Shape::{List, Pairs, Scalar};
 use skiff_base::duration::parse_setting;
 use skiff_kubelet::evict::signals::{MEMORY, Threshold};
@@ -232,6 +233,9 @@ impl Reader<'_> {
     }
 
     fn add_other(&mut self, field: String, value: Value) -> Result<()> {
+        if let Some(instead) = protections::unmet_by_kubelet(&field, &value) {
+            bail!("{}", protections::refusal(&field, instead));
+        }
         let is_implied = text(&value).is_ok_and(|text| IMPLIED.contains(&(&field, &text)));
         match value {
             Value::Object(inner) => {

@@ -1,6 +1,4 @@
 //! Which admission plugins run, and the `apiserver.config.k8s.io` AdmissionConfiguration.
-//!
-//! Plugins of kube-apiserver that skiff lacks give a warning, so that the configuration of another distribution starts.
 
 use std::path::Path;
 

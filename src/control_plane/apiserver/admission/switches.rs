@@ -14,24 +14,29 @@ const ALWAYS_ON: &[&str] = &[
     "ValidatingAdmissionPolicy",
     "ValidatingAdmissionWebhook",
 ];
+/// skiff lacks these plugins, and they reject nothing that it serves.
 const NOT_IMPLEMENTED: &[&str] = &[
-    "AlwaysDeny",
     "ClusterTrustBundleAttest",
-    "EventRateLimit",
     "ExtendedResourceToleration",
     "JobValidation",
-    "LimitPodHardAntiAffinityTopology",
     "NamespaceAutoProvision",
     "NodeDeclaredFeatureValidator",
-    "OwnerReferencesPermissionEnforcement",
     "PodGroupProtection",
     "PodGroupWorkloadExists",
+];
+/// skiff lacks these too, and a server must not run without their rules.
+const MISSING_GUARDS: &[&str] = &[
+    "AlwaysDeny",
+    "EventRateLimit",
+    "LimitPodHardAntiAffinityTopology",
+    "OwnerReferencesPermissionEnforcement",
     "PodNodeSelector",
     "PodTolerationRestriction",
 ];
 
 impl Config {
-    /// Enables or disables a plugin. Returns a warning if that has no effect, and fails for an unknown name.
+    /// Enables or disables a plugin. Returns a warning if that has no effect, and fails for an unknown name and
+    /// for a guard that skiff lacks.
     pub fn switch(&mut self, name: &str, is_enabled: bool) -> Result<Option<String>, String> {
         if ALWAYS_ON.contains(&name) {
             return Ok((!is_enabled).then(|| format!("admission plugin {name} cannot be disabled")));
@@ -40,9 +45,12 @@ impl Config {
             self.reviews_images = is_enabled;
             return Ok(None);
         }
-        if NOT_IMPLEMENTED.contains(&name) {
-            let advice = "skiff does not have it, so its rules are not enforced; use an admission policy, a webhook or a FlowSchema";
-            return Ok(is_enabled.then(|| format!("ignoring admission plugin {name}: {advice}")));
+        if is_enabled && MISSING_GUARDS.contains(&name) {
+            let advice = "replace it with an admission policy, a webhook or a FlowSchema";
+            return Err(format!("skiff lacks this plugin, and would admit what it rejects: {advice}"));
+        }
+        if NOT_IMPLEMENTED.contains(&name) || MISSING_GUARDS.contains(&name) {
+            return Ok(is_enabled.then(|| format!("ignoring admission plugin {name}: skiff does not have it")));
         }
         let names = || PLUGINS.iter().map(|row| row.name).filter(|name| !name.is_empty());
         let Some(name) = names().find(|known| *known == name) else {

@@ -279,6 +279,13 @@ impl Authn {
         }
     }
 
+    /// Returns the bootstrap token with this ID, if it is valid.
+    pub fn bootstrap_token_of(&self, id: &str) -> Option<String> {
+        let id = Some(id).filter(|id| id.bytes().all(|byte| byte.is_ascii_alphanumeric()))?;
+        let secret = secret_text(&self.objects.get(&bootstrap_key(id))?.tree(), "token-secret");
+        self.bootstrap_user(id, &secret).ok().map(|_| format!("{id}.{secret}"))
+    }
+
     fn bootstrap_user(&self, id: &str, secret: &str) -> Result<Arc<User>, Refused> {
         let object = self.objects.get(&bootstrap_key(id)).ok_or_else(|| Refused::because("no such bootstrap token"))?;
         let tree = object.tree();

@@ -398,6 +398,7 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
     if !token.secret().chars().all(|character| character.is_ascii_graphic() || character == ' ') {
         return Err(Status::bad_request("the new token may contain only printable ASCII characters"));
     }
+    token.check_strength().map_err(|why| Status::bad_request(format!("cannot use the new token: {why}")))?;
 
     // A handler ends when its client goes away, and must not leave a new token with the old keys.
     let (done, outcome) = tokio::sync::oneshot::channel();

@@ -1,6 +1,7 @@
 //! The agent's side of joining a cluster.
 
 pub mod probe;
+mod proof;
 mod repair;
 
 use std::collections::BTreeSet;
@@ -74,6 +75,8 @@ pub struct JoinedNode {
     pub images: InheritedImages,
     /// All this is from an earlier start.
     pub is_offline: bool,
+    /// The agent's token has turned out to be the server token.
+    pub has_server_token: bool,
 }
 
 /// Certificates of a node, and the connections that use them. Clones share them.
@@ -181,7 +184,7 @@ pub async fn join(config: &AgentSettings) -> Result<JoinedNode> {
 
 impl JoinedNode {
     fn offline(self) -> Self {
-        Self { is_offline: true, ..self }
+        Self { is_offline: true, has_server_token: false, ..self }
     }
 }
 
@@ -453,7 +456,7 @@ async fn ask(config: &AgentSettings, files: &AgentFiles, path: &str) -> Result<J
     let token = config.token.as_ref().map(|token| JoinToken::parse(&token.0));
     let before = files.answer().ok().flatten(); // the new response replaces a corrupted one
     if token.is_none() && before.is_none() {
-        let missing = "give --token or --token-file: `skiff token` prints it on the server";
+        let missing = "give --token or --token-file: `skiff token create` prints one on a server";
         return Err(JoinError::Final(anyhow::anyhow!(missing)));
     }
     // A node that has joined before presents its certificate: its token may have expired since.
@@ -618,7 +621,7 @@ fn saved_authority(token: Option<&JoinToken>, file: &Path) -> Result<Option<Stri
     Ok(known.filter(|known| token.is_none_or(|token| is_former || token.accepts_authority(known))))
 }
 
-/// The CA certificate of the server, if it matches the token's hash.
+/// The CA certificate of the server, if it matches the token's hash or the server knows the token's secret.
 async fn fetch_authority(endpoint: &Endpoint, route: Route, token: &JoinToken) -> Result<String, JoinError> {
     let unverified = RemoteBackend::by_route(
         endpoint.clone(),
@@ -635,7 +638,7 @@ async fn fetch_authority(endpoint: &Endpoint, route: Route, token: &JoinToken) -
     let pem = read(response.into_body()).await.map_err(JoinError::Unreachable)?;
     let pem = String::from_utf8(pem.into()).context("the server's CA certificate is not PEM")?;
     if token.authority_hash.is_empty() {
-        tracing::warn!("the token contains no CA hash; trusting the certificate of the server that responded");
+        proof::demand(&unverified, endpoint, token, &pem).await?;
     }
     if !token.accepts_authority(&pem) {
         return Err(JoinError::Final(anyhow::anyhow!(
@@ -704,6 +707,7 @@ fn joined(config: &AgentSettings, files: &AgentFiles, answer: JoinResponse) -> R
         disabled: answer.disabled,
         images: answer.images,
         is_offline: false,
+        has_server_token: answer.has_server_token,
     })
 }
 

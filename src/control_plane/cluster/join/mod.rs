@@ -1,6 +1,7 @@
 //! How a machine joins a cluster as a node.
 //!
-//! The agent fetches the server's CA certificate and compares it with the hash in the join token. It then sends
+//! The agent fetches the server's CA certificate and compares it with the hash in the join token. For a token
+//! without a hash, the server has to prove that it knows the secret. The agent then sends
 //! certificate signing requests, authenticated by the token's secret, and receives certificates for its node name. A
 //! password that the agent generates at its first start prevents other machines with the token from taking over the
 //! name, until the Node is deleted. The agent repeats this at every start, and when a third of the certificates'
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use skiff_settings::{Backend, NetworkConfig};
 
 pub const AUTHORITIES: &str = "/v1-skiff/cacerts";
+const PROOF: &str = "/v1-skiff/proof";
 const NODE: &str = "/v1-skiff/node";
 /// For a process that runs no kubelet yet. Servers of 0.5 would refuse a new field.
 const NODE_AT_START: &str = "/v1-skiff/node?starting";
@@ -68,6 +70,9 @@ struct JoinResponse {
     /// The server's version. Servers before 0.6 send none.
     #[serde(default)]
     version: String,
+    /// The request had the server token, which the agent should not keep.
+    #[serde(default)]
+    has_server_token: bool,
 }
 
 /// The settings of images that agents inherit from the server that they join.

@@ -14,7 +14,7 @@ use http::{HeaderMap, Method, Uri, header};
 use super::api_names::ApiNames;
 use super::name_claim::{Grant, NameClaim, NodeState, Password, Refusal, Token, decide_for_server};
 use super::passwords::StoredPassword;
-use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER};
+use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROOF, PROXY_USER};
 use crate::certificate::agents;
 use crate::certificate_manager;
 use crate::cluster::{ClusterServer, JoinServerRequest, SERVER, parse_body};
@@ -31,11 +31,13 @@ use skiff_object::names;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp, User};
 use skiff_security::ca::{Authority, LEAF_LIFETIME, Subject};
 use skiff_security::join::JoinToken;
+use skiff_security::join_proof::Challenge;
 use skiff_security::pki::{Pki, node_client, node_server};
 use skiff_settings::NetworkConfig;
 
 /// A node that starts after a power cut may wait this long for its former process not to answer.
 const RUNNING_TIMEOUT: Duration = Duration::from_secs(3);
+const CHALLENGE_BYTES_MAX: usize = 4 << 10;
 const ADDRESSES_MAX: usize = 16;
 const NAME_CHARS_MAX: usize = 253;
 const PASSWORD_BYTES_MAX: usize = 256;
@@ -69,8 +71,11 @@ struct Proof {
 
 impl Extension for JoinServer {
     fn routes(self: Arc<Self>) -> Router {
-        let routes =
-            Router::new().route(AUTHORITIES, get(authorities)).route(NODE, post(node)).route(SERVER, post(server));
+        let routes = Router::new()
+            .route(AUTHORITIES, get(authorities))
+            .route(PROOF, post(proof))
+            .route(NODE, post(node))
+            .route(SERVER, post(server));
         let (cluster, tunnels) = (self.cluster.clone().routes(), self.tunnels.clone().routes());
         routes.with_state(self).merge(cluster).merge(tunnels)
     }
@@ -83,6 +88,28 @@ impl Extension for JoinServer {
 async fn authorities(State(server): State<Arc<JoinServer>>) -> Reply {
     let now = Timestamp::from_nanos(server.clock.wall_nanos());
     Reply::TextAt(server.pki.server_ca.pem().to_owned(), now)
+}
+
+/// Proves to anybody that this server knows its tokens. Each request can test one guess, as a join does.
+async fn proof(
+    State(server): State<Arc<JoinServer>>,
+    axum::Extension(progress): axum::Extension<Arc<RequestState>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Reply, Status> {
+    let ClusterServer { api, tokens, .. } = &*server.cluster;
+    begin_audit(api, &progress, &headers, Ok(&User::named("system:anonymous", &[]))).await?;
+    let body = axum::body::to_bytes(body, CHALLENGE_BYTES_MAX).await;
+    let challenge: Challenge = parse_body(&body.map_err(|_| Status::bad_request("cannot read the challenge"))?)?;
+
+    // A machine gives up if the proof fails, so a server that lags must not answer.
+    api.fresh("").await?;
+    tokens.catch_up().await.map_err(Status::internal)?;
+    let mut secrets = tokens.accepted();
+    secrets.extend(challenge.bootstrap_id.as_deref().and_then(|id| api.authn.bootstrap_token_of(id)));
+
+    let proofs = challenge.answer(&secrets, server.pki.server_ca.pem());
+    Ok(Reply::json(&proofs.ok_or_else(|| Status::bad_request("invalid challenge"))?))
 }
 
 /// Accepts a token or, from a node that has joined before, its certificate: the token may have expired since.
@@ -229,6 +256,7 @@ impl JoinServer {
             disabled: self.disabled.clone(),
             images: self.images.clone(),
             version: version::VERSION.to_owned(),
+            has_server_token: proof.token == Token::Server,
         };
 
         // Last, so that a request that fails reserves no name. A hash of k3s is replaced, because verifying it is slow.

@@ -21,6 +21,10 @@ const NODE: &str = "system:node:edge-1";
 /// Long enough for one use on a busy machine.
 const LIFE: Duration = Duration::from_secs(10);
 
+fn token_of(pki: &Pki) -> String {
+    JoinToken::new("server", "sesame", pki.server_ca.pem()).reveal()
+}
+
 /// Admits every node. Certificates are short-lived until `is_long`; requests fail while `is_closed`.
 fn admitting(pki: &Arc<Pki>, is_long: &Arc<AtomicBool>, is_closed: &Arc<AtomicBool>) -> Join {
     let (pki, is_long, is_closed) = (pki.clone(), is_long.clone(), is_closed.clone());
@@ -44,6 +48,7 @@ fn admitting(pki: &Arc<Pki>, is_long: &Arc<AtomicBool>, is_closed: &Arc<AtomicBo
             disabled: Default::default(),
             images: Default::default(),
             version: String::new(),
+            has_server_token: false,
         };
         Some(serde_json::to_string(&answer).unwrap())
     })
@@ -56,7 +61,7 @@ async fn an_agent_renews_its_certificates_at_its_server() {
     let (is_long, is_closed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let scope = Scope::root("test");
     let (_, server) = TestServer::start(&pki, &scope, admitting(&pki, &is_long, &is_closed)).await;
-    let config = Arc::new(agent(&folder.path().join("data"), &server.authority(), "sesame"));
+    let config = Arc::new(agent(&folder.path().join("data"), &server.authority(), &token_of(&pki)));
 
     let credentials = join(&config).await.unwrap().credentials;
     let (ends, serving) = (credentials.ends_secs(), credentials.serving.identity());
@@ -131,7 +136,7 @@ async fn an_agent_records_its_name_before_it_saves_the_response() {
     let pki = Arc::new(Pki::open(&folder.path().join("tls"), vec!["127.0.0.1".into()], now_secs()).unwrap());
     let scope = Scope::root("test");
     let (_, server) = TestServer::start(&pki, &scope, admitting(&pki, &Arc::new(true.into()), &Arc::default())).await;
-    let mut config = agent(&folder.path().join("data"), &server.authority(), "sesame");
+    let mut config = agent(&folder.path().join("data"), &server.authority(), &token_of(&pki));
     config.remember_name = |dir, name| {
         assert!(!dir.join("joined.json").exists(), "an agent that ends here would have joined without a name");
         std::fs::write(dir.join("granted"), name).unwrap();
@@ -151,7 +156,7 @@ async fn an_agent_names_the_remedy_for_a_server_that_is_too_old() {
     let pki = Arc::new(Pki::open(&folder.path().join("tls"), vec!["127.0.0.1".into()], now_secs()).unwrap());
     let scope = Scope::root("test");
     let (server, at) = TestServer::start(&pki, &scope, admitting(&pki, &Arc::new(true.into()), &Arc::default())).await;
-    let config = agent(&folder.path().join("data"), &at.authority(), "sesame");
+    let config = agent(&folder.path().join("data"), &at.authority(), &token_of(&pki));
     let credentials = join(&config).await.unwrap().credentials;
 
     *server.version.lock() = "v1.36.2+skiff0.4.0";

@@ -210,6 +210,12 @@ impl JoinTokens {
         datastore::replace_files(etcd, secret, files).await
     }
 
+    /// Returns the secrets of the server token and of the agent token.
+    pub(super) fn accepted(&self) -> Vec<String> {
+        let of_agents = self.agent.reveal().map(|token| JoinToken::parse(&token));
+        [&**self.server.load()].into_iter().chain(&of_agents).map(|token| token.secret().to_owned()).collect()
+    }
+
     /// Whether a server that offers this secret may join.
     pub(crate) fn accepts_server(&self, secret: &str) -> bool {
         self.server.load().accepts_secret(secret)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skiff_client::{DeleteOptions, ObjectEvent, Propagation};
 use skiff_object::kind::{
-    CUSTOM_RESOURCE_DEFINITION, NAMESPACE, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STATEFUL_SET,
+    CUSTOM_RESOURCE_DEFINITION, NAMESPACE, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, SECRET, STATEFUL_SET,
 };
 use skiff_object::view::Reference;
 use skiff_object::{Kind, ObjectRef, Reason, Status, TreePath};
@@ -23,8 +23,15 @@ use super::{Context, Controller};
 pub(super) const DELAY: Duration = Duration::from_secs(30);
 const PRUNE: &str = "skiff.io/prune";
 /// Built-in kinds whose deletion erases data. A manifest only adds labels to a Node, and its pods would go with it.
-static PROTECTED: [&Kind; 6] =
-    [&NAMESPACE, &PERSISTENT_VOLUME_CLAIM, &PERSISTENT_VOLUME, &CUSTOM_RESOURCE_DEFINITION, &STATEFUL_SET, &NODE];
+static PROTECTED: [&Kind; 7] = [
+    &NAMESPACE,
+    &SECRET,
+    &PERSISTENT_VOLUME_CLAIM,
+    &PERSISTENT_VOLUME,
+    &CUSTOM_RESOURCE_DEFINITION,
+    &STATEFUL_SET,
+    &NODE,
+];
 
 /// Runs for a removed object, and starts again whenever its claim changes.
 pub(super) struct Timer {

@@ -147,10 +147,11 @@ impl Prepared {
         let Prepared { mut streams, wiring } = self;
         match wiring {
             Wiring::Pipes { input, outputs } => {
+                let reader = input.is_some().then_some(child);
                 // A process may well end without reading its input.
                 streams.input =
                     input.map(|(fifo, pipe)| spawn_local(async move { _ = copy(&fifo, &pipe, pending()).await }));
-                streams.outputs.extend(outputs.into_iter().map(|(pipe, sink)| spawn_local(copy_output(pipe, sink))));
+                streams.outputs.extend(outputs.into_iter().map(|(pipe, sink)| spawn_local(copy_output(pipe, sink, reader.cloned()))));
             }
             Wiring::Terminal { socket, input, output } => {
                 let master = Rc::new(context.at_most(CONNECT_TIMEOUT).wait(socket.receive()).await??);
@@ -209,8 +210,14 @@ impl Sink {
     }
 }
 
-async fn copy_output(pipe: OwnedFd, sink: Sink) {
+/// containerd ends the input as soon as either output ends, and `cat >FILE` closes its output at once. So the sink
+/// stays open for as long as the `reader` of an input lives.
+async fn copy_output(pipe: OwnedFd, sink: Sink, reader: Option<Child>) {
     log::warn_if_failed("", copy(&pipe, &sink.writer, pending()).await.doing("copy the output of a process"));
+    drop(pipe);
+    if let Some(reader) = reader {
+        reader.exited().await;
+    }
 }
 
 /// Reads what is typed after a terminal has ended. If containerd's write failed, it would drop the output that it has not

@@ -27,23 +27,23 @@ skiff killall
 is mounts "$mounts" "$(awk '$1 == "mine" || $1 == "pod" { print $2 }' /proc/mounts | xargs)"
 is processes "1 0" "$(grep -c containerd /proc/$mine/cmdline) $(cat /proc/$own/cmdline | grep -c containerd)"
 is interfaces skiff0a "$(grep -o 'skiff[0-9a-z]*' /proc/net/dev)"
-echo 'node-name: n1' >/etc/skiff/config.yaml; skiff uninstall
+echo 'node-name: n1' >/etc/skiff/config.yaml; skiff uninstall --yes
 is "files behind a link" "$(echo $older $later | tr ' ' '\n' | sort | xargs)" "$(files /disk /etc/skiff /var/log/pods /var/log/skiff* /root/kc)"
 
 older='/ssd/manifests/notes.txt /ssd/snapshots/zoo.jpg /ssd/tls/site.pem'
 put $older; rm /var/lib/skiff; mkdir /var/lib/skiff; ln -s /ssd /var/lib/skiff/server
-install_version v1 $flags && mark && skiff uninstall || exit
+install_version v1 $flags && mark && skiff uninstall --yes || exit
 is "files behind a link at server" "$older" "$(files /ssd)"
 
 put /root/kc /srv/server/db/mine /srv/server/token
-SKIFF_INSTALL_SKIP_START=true install_version v1 $flags && echo 'data-dir: /srv' >/etc/skiff/config.yaml && skiff uninstall || exit
+SKIFF_INSTALL_SKIP_START=true install_version v1 $flags && echo 'data-dir: /srv' >/etc/skiff/config.yaml && skiff uninstall --yes || exit
 is "where skiff has never run" "/root/kc /srv/server/db/mine /srv/server/token" "$(files /srv /root/kc)"
 
 older='/big/server/snapshots/old /big/storage/pvc-01234567-89ab-k3s/a'
 rm -f /etc/skiff/config.yaml; rm -rf /var/lib/skiff; put $older; install_version v1 $flags && systemctl stop skiff || exit
-cp -a /var/lib/skiff/server /big/; rm -r /var/lib/skiff/*; mount --bind /big /var/lib/skiff; skiff uninstall; umount /var/lib/skiff
+cp -a /var/lib/skiff/server /big/; rm -r /var/lib/skiff/*; mount --bind /big /var/lib/skiff; skiff uninstall --yes; umount /var/lib/skiff
 is "on a disk to which the server has moved" "$older" "$(files /big/server/snapshots /big/server/tls /big/storage)"
 
-put /old-data/data/server/world/a; /new/skiff uninstall --data-dir /old-data/data
+put /old-data/data/server/world/a; /new/skiff uninstall --yes --data-dir /old-data/data
 is "the directory of a release" /old-data/data/server/world/a "$(files /old-data)"
 END

@@ -12,6 +12,6 @@ state() { echo "$(marked) $(grep -c ^rc_need /etc/init.d/skiff) $(grep -c ^ulimi
 is "an upgrade" "0 .* configmap/mine 1 1" "$(said skiff upgrade /new/v2) $(state)"
 is "new flags" "0 .* configmap/mine 1 1 1" "$(said install_version v2 $flags --tls-san x) $(state) $(grep -c tls-san /etc/skiff/skiff.run)"
 
-put /var/lib/skiff/server/token; skiff uninstall
+put /var/lib/skiff/server/token; skiff uninstall --yes
 is "the uninstaller" /var/lib/skiff/server/token "$(files /disk /var/lib/skiff /etc/init.d /etc/skiff /root/kc)"
 END

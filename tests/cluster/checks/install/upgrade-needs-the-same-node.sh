@@ -19,6 +19,6 @@ is "another name" "1 .*as the node n2, not as n1.*rolled back to skiff v1, which
 is "another cluster" "1 .*joined another cluster.*rolled back to skiff v1, which is ready.*" "$(said skiff upgrade /new/moved)"
 is "the cluster after the rollback" same "$(cmp /disk/agent/server-ca.crt /server-6443/server/tls/server-ca.crt && echo same)"
 is "the same node" "0 .* skiff v2" "$(said skiff upgrade /new/v2) $(skiff --version)"
-skiff uninstall
+skiff uninstall --yes
 is "after the uninstaller" none "$(files /disk)none"
 END

@@ -379,7 +379,7 @@ fn the_binary_installs_upgrades_and_removes_itself_without_a_script() {
     m.run("unset SKIFF_INSTALL_NAME SKIFF_INSTALL_BIN_DIR SKIFF_DATA_DIR; bin/skiff killall; test -e data/server");
     // Status 1 means that no process matches. A missing pgrep has another one.
     assert_eq!(m.run("pgrep -a skiff || test $? = 1"), "");
-    m.run("unset SKIFF_INSTALL_NAME SKIFF_INSTALL_BIN_DIR SKIFF_DATA_DIR; bin/skiff uninstall");
+    m.run("unset SKIFF_INSTALL_NAME SKIFF_INSTALL_BIN_DIR SKIFF_DATA_DIR; bin/skiff uninstall --yes");
     assert_eq!(m.installed_files(), "");
 }
 

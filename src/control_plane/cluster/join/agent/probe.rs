@@ -48,7 +48,9 @@ pub async fn try_agent(config: &AgentSettings) -> Result<Endpoint, JoinError> {
     // An agent replaces damaged files by joining again.
     let own = identity(&files).ok().flatten().filter(|own| DynamicCertificate::new(own.clone()).is_ok());
     if token.is_none() && own.is_none() {
-        return Err(JoinError::Final(anyhow!("give --token or --token-file: `skiff token` prints it on a server")));
+        return Err(JoinError::Final(anyhow!(
+            "give --token or --token-file: `skiff token create` prints one on a server"
+        )));
     }
 
     // Such a node starts although it is refused, to keep its pods running.
