@@ -1,12 +1,13 @@
 //! HelmChart: installs, upgrades and uninstalls a release with a Job, as k3s does.
 //!
 //! A chart has at most one Job. It is replaced when its inputs change, after its pods have ended. The Job's service
-//! account is a cluster administrator only while the Job is unfinished.
+//! account is a cluster administrator only while the Job is unfinished, and never in a namespace that has tenants.
 
 mod job;
 mod policy;
 mod registry;
 mod status;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -17,7 +18,7 @@ use super::runtime::plan::Step;
 use super::runtime::{Controller, Plan, Wake};
 use crate::shared::unlisted::is_cached;
 use skiff_client::{Change, DeleteOptions, ObjectEvent, ObjectView, Propagation, Snapshot};
-use skiff_object::kind::{CLUSTER_ROLE_BINDING, JOB, NAMESPACE, POD, SECRET};
+use skiff_object::kind::{CLUSTER_ROLE_BINDING, JOB, NAMESPACE, POD, ROLE, ROLE_BINDING, SECRET};
 use skiff_object::tree::json;
 use skiff_object::view::{Job, Reference};
 use skiff_object::{Key, Kind, ObjectRef, PatchKind, Tree, TreePath};
@@ -50,6 +51,8 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&POD, chart_in_label),
         Wake::By(&SECRET, charts_of_secret),
         Wake::By(&CLUSTER_ROLE_BINDING, chart_of_binding),
+        Wake::By(&ROLE_BINDING, charts_of_namespace),
+        Wake::By(&ROLE, charts_of_namespace),
     ],
     reconcile,
 };
@@ -150,6 +153,18 @@ fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
         Err(why) => return status::write(chart, None, Some(("InvalidSpec", why)), plan),
     };
     let jobs = snap.owned_by::<Job>(chart.object.meta().uid());
+    let is_settled = |job: &ObjectView<Job>| job.finished().is_some() && !is_outdated(snap, chart, job, &wanted.hash);
+    if !jobs.first().is_some_and(is_settled)
+        && let Some(why) = tenants::objection(snap, chart)
+    {
+        revoke(snap, chart.object.key(), plan);
+        if chart.is_deleting() {
+            plan.note(ObjectEvent::warning(chart.reference(), "ReleaseKept", format!("no uninstall runs: {why}")));
+            return set_finalizer(chart, false, plan);
+        }
+        return status::write(chart, None, Some(("NamespaceHasTenants", why)), plan);
+    }
+
     match jobs.first() {
         None => {
             let message = format!("Running Job {}", wanted.job.text("metadata.name"));
@@ -228,6 +243,11 @@ fn chart_of_config(_: &Snapshot, change: &Change) -> Vec<Key> {
 
 fn chart_in_label(_: &Snapshot, change: &Change) -> Vec<Key> {
     Vec::from_iter(change.latest().and_then(|it| Some(CHART.key(it.key().namespace(), it.meta().label(CHART_LABEL)?))))
+}
+
+fn charts_of_namespace(snap: &Snapshot, change: &Change) -> Vec<Key> {
+    let prefix = change.latest().map(|object| CHART.resource().namespace_prefix(object.key().namespace()));
+    prefix.map(|prefix| snap.range(&prefix).map(|chart| chart.key().clone()).collect()).unwrap_or_default()
 }
 
 fn chart_of_binding(_: &Snapshot, change: &Change) -> Vec<Key> {
