@@ -23,6 +23,8 @@ pub enum VolumeCommand {
     Restore(RestoreFlags),
     /// Move volumes to another node
     Move(MoveFlags),
+    /// Bring back a claim that was deleted during the last day, with its data
+    Undelete(UndeleteFlags),
     /// Erase a backup
     Forget(ForgetFlags),
     /// Print the location and password of a repository for restic; needs no running server
@@ -139,6 +141,17 @@ pub struct ForgetFlags {
     pub confirm: YesFlag,
     #[command(flatten)]
     pub wait: WaitFlag,
+    #[command(flatten)]
+    pub api: ApiFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct UndeleteFlags {
+    /// NAME or NAMESPACE/NAME of the claim
+    pub claim: String,
+    /// Name of the volume, if the claim was deleted more than once
+    #[arg(long, value_name = "NAME")]
+    pub volume: Option<DnsName>,
     #[command(flatten)]
     pub api: ApiFlags,
 }

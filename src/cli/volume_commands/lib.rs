@@ -14,6 +14,7 @@ pub mod site;
 mod snapshots;
 mod source;
 mod text;
+mod undelete;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub async fn run(command: VolumeCommand) -> Result<()> {
         VolumeCommand::Backup(flags) => back_up(flags).await,
         VolumeCommand::Restore(flags) => restore(flags).await,
         VolumeCommand::Move(flags) => move_volumes(flags).await,
+        VolumeCommand::Undelete(flags) => undelete::run(flags).await,
         VolumeCommand::Forget(flags) => forget(flags).await,
         VolumeCommand::ResticEnv(flags) => restic_env::run(*flags).await,
     }

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::api::{self, Api, Detail};
 use super::inventory::{self, Backup, Excluded, Inventory, LocalVolume, PARALLEL_NODES_MAX, Unanswered};
 use super::text::{self, age, plain};
+use super::undelete;
 use skiff_admin::output::print;
 use skiff_admin::sizes::bytes;
 use skiff_admin::table::table;
@@ -21,7 +22,7 @@ use skiff_config::volume::{BackupsFlags, ListFlags};
 use skiff_object::kind::{EVENT, NODE};
 use skiff_object::time::human_duration;
 use skiff_object::{Options, Reason, TreePath};
-use skiff_volume_api::mirror::{self, Action, OldDirectory, Request};
+use skiff_volume_api::mirror::{self, Action, DeletedVolume, OldDirectory, Request};
 use skiff_volume_api::relocation::{kept_directories, records};
 
 const DEFAULT_DIR: &str = "/var/lib/skiff/storage";
@@ -152,11 +153,15 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
 
     let mut names: Vec<&str> = nodes.iter().map(|node| node.key().name()).collect();
     names.retain(|name| inventory.unanswered_nodes.iter().all(|silent| silent.node != *name));
-    let asking = names.into_iter().map(|node| async move { (node, directories(api, node, dirs).await) });
+    let asking = names.into_iter().map(|node| async move {
+        // A node of the previous release does not know the question, and has none.
+        (node, directories(api, node, dirs).await, undelete::on_node(api, node).await.unwrap_or_default())
+    });
     let mut answers = futures_util::stream::iter(asking).buffered(PARALLEL_NODES_MAX);
 
     let mut orphans = Vec::new();
-    while let Some((node, answer)) = answers.next().await {
+    while let Some((node, answer, deleted)) = answers.next().await {
+        orphans.extend(deleted.iter().map(|deleted| Orphan::of_deleted(node, deleted)));
         match answer {
             Ok((old, listed)) => {
                 orphans.extend(old.iter().filter_map(|old| known.old(node, old)));
@@ -185,6 +190,17 @@ async fn reported_paths(api: &Api) -> Vec<String> {
     let events = api.client.list(&EVENT, "default", options).await.map(|list| list.items).unwrap_or_default();
     let messages: Vec<String> = events.iter().map(|event| event.tree().text("message").to_owned()).collect();
     messages.iter().flat_map(|text| text.split(' ')).filter(|word| word.starts_with('/')).map(str::to_owned).collect()
+}
+
+impl Orphan {
+    fn of_deleted(node: &str, deleted: &DeletedVolume) -> Self {
+        let OldDirectory { bytes: size, seconds_left, .. } = deleted.directory;
+        let left = human_duration(i64::try_from(seconds_left).unwrap_or_default());
+        let claim = undelete::claim_of(deleted);
+        let note = format!("{}, erased in {left}; to get it back: skiff volume undelete {claim}", bytes(size));
+        let path = deleted.directory.plain_path();
+        Self { node: node.into(), path, note, is_old: false, seconds_left: Some(seconds_left) }
+    }
 }
 
 impl Known {

@@ -39,6 +39,9 @@ pub struct LocalVolume {
     pub group: String,
     #[serde(default)]
     pub mode: String,
+    /// With this PersistentVolume, `delete` keeps the data for a day, so that the volume can be brought back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_as: Option<crate::Tree>,
 }
 
 /// The kubelet's response on success.
@@ -68,6 +71,7 @@ impl LocalVolume {
             user: String::new(),
             group: String::new(),
             mode: String::new(),
+            keep_as: None,
         }
     }
 }

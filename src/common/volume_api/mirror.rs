@@ -76,6 +76,18 @@ pub enum Action {
     /// The directory that has replaced the old directory was just seen. The node erases the old directory if its day
     /// is over or its disk is short, and may erase it for its room during the next half minute.
     ReleaseOld,
+    /// Asks for all [`DeletedVolume`]s. The path is empty.
+    ListDeleted,
+    /// Gives the directory of a [`DeletedVolume`] its former name, and keeps it for good.
+    Undelete,
+}
+
+/// A volume whose claim was deleted, and whose data its node still has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedVolume {
+    pub directory: OldDirectory,
+    /// The PersistentVolume, without what only its deleted object had.
+    pub volume: skiff_object::Tree,
 }
 
 /// The directory that a volume had before a move or a restore. It stays for a day, unless its disk runs short.

@@ -3,6 +3,9 @@
 //! A file in the kubelet's directory is the permission to erase one, and names it by path and inode. Without the file, or
 //! with another directory at the path, nothing is erased. Each erasure also needs a recent release by the leader, which
 //! knows whether the new directory still exists. A node without a leader therefore keeps its old directories.
+//! The directories of [`deleted`] volumes need no release.
+
+pub(crate) mod deleted;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -46,6 +49,8 @@ struct Record {
     identity: Identity,
     /// Whether time has been counted. The first count includes time from before the record.
     is_counting: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    deleted: Option<deleted::Origin>,
 }
 
 /// Identifies a directory. The device is left out, because its number may change with a reboot.
@@ -94,7 +99,7 @@ pub(crate) fn retire(state: &Path, path: &Path, volume: &str, replacement: &Repl
         bytes,
         seconds_left: KEPT_SECONDS,
     };
-    let record = Record { directory, identity, is_counting: false };
+    let record = Record { directory, identity, is_counting: false, deleted: None };
 
     let alone = lock();
     if read(&file_of(state, path))?.is_none_or(|known| known.identity != identity) {
@@ -120,6 +125,7 @@ pub(crate) fn identify(path: &Path) -> io::Result<Option<String>> {
 pub(crate) fn list(state: &Path, path: &Path) -> io::Result<Vec<OldDirectory>> {
     let near = path.ancestors().skip(1).find(|dir| dir.exists());
     let mut all = records(state)?;
+    all.retain(|record| record.deleted.is_none());
     all.retain(|record| record.is_present() && near.is_none_or(|near| shares_disk(record.parent(), near)));
     Ok(all.into_iter().map(|record| record.directory).collect())
 }
@@ -266,7 +272,7 @@ fn erase_while(state: &Path, is_in_the_way: impl Fn(&Record) -> bool) -> io::Res
 fn is_released(state: &Path, record: &Record) -> bool {
     let file = file_of(state, record.path());
     let released_at = releases().get(&file).copied();
-    released_at.is_some_and(|time| time.elapsed() < RELEASE_LIFETIME) && file.exists()
+    (record.deleted.is_some() || released_at.is_some_and(|time| time.elapsed() < RELEASE_LIFETIME)) && file.exists()
 }
 
 /// The caller holds the lock.
@@ -382,7 +388,7 @@ mod tests {
             seconds_left: KEPT_SECONDS,
         };
         let identity = identity_at(&path).unwrap().unwrap();
-        write(&state, &Record { directory, identity, is_counting: false }).unwrap();
+        write(&state, &Record { deleted: None, directory, identity, is_counting: false }).unwrap();
         Site { root, state, path }
     }
 

@@ -49,7 +49,13 @@ pub(super) fn end(state: &Path, path: &Path) -> io::Result<()> {
 }
 
 pub async fn run(ctx: &Context) {
-    futures_util::future::join(run_sweeps(ctx), super::old_directories::run(&ctx.paths.kubelet)).await;
+    let state = &ctx.paths.kubelet;
+    futures_util::future::join3(
+        run_sweeps(ctx),
+        super::old_directories::run(state),
+        super::old_directories::deleted::run(state),
+    )
+    .await;
 }
 
 /// Removes the abandoned and stopped drafts, for a disk that is short. The periodic sweep logs what fails. Cancel-safe.

@@ -79,6 +79,9 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
             // First, or the directory would count as lost during a long erasure. A full disk has room afterwards.
             let deletion = Deletion::of(marked).ok().flatten();
             let unsaved = deletion.filter(|deletion| deletion.save(state).is_err());
+            if let Some(volume) = &request.keep_as {
+                old_directories::deleted::keep(state, &request.path, volume).map_err(failed)?;
+            }
             erase(state, marked).map_err(failed)?;
             if let Some(Err(error)) = unsaved.map(|deletion| deletion.save(state)) {
                 tracing::warn!(%error, path = %path.display(), "cannot record a deletion, so old directories stay");
@@ -174,7 +177,7 @@ pub(super) fn checked(path: &str, depth: usize) -> Result<PathBuf, ProvisionErro
 /// Creates the base directory if it is missing, accessible only to root because volumes are world-writable.
 fn create_base(base: &Path) -> Result<(), ProvisionError> {
     if base.is_dir() {
-        return Ok(());
+        return close_base(base).map_err(|source| ProvisionError::Io { what: "close", path: base.to_owned(), source });
     }
     let missing = base.ancestors().take_while(|dir| !dir.exists()).count();
     let sync = |()| base.ancestors().skip(1).take(missing).try_for_each(|dir| fs::File::open(dir)?.sync_all());
@@ -189,6 +192,28 @@ fn create_base(base: &Path) -> Result<(), ProvisionError> {
             Err(ProvisionError::NoDirectory { path: base.to_owned() })
         }
         Err(source) => Err(ProvisionError::Io { what: "create", path: base.to_owned(), source }),
+    }
+}
+
+/// Takes the access of other users from a base of root that holds nothing but volumes, such as a freshly mounted disk.
+fn close_base(base: &Path) -> io::Result<()> {
+    let meta = base.metadata()?;
+    if meta.mode() & 0o077 == 0 || meta.uid() != 0 {
+        return Ok(());
+    }
+    const OWN: [&str; 6] = ["pvc-", ".snapshots", ".copy-", ".erase-", ".deleted-", "lost+found"];
+    for entry in fs::read_dir(base)? {
+        let name = entry?.file_name();
+        if !OWN.iter().any(|own| name.as_encoded_bytes().starts_with(own.as_bytes())) {
+            return Ok(());
+        }
+    }
+    match fs::set_permissions(base, fs::Permissions::from_mode(meta.mode() & !0o077)) {
+        // FAT and some shares have no modes, and a read-only file system gets its own message.
+        Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
+            Ok(())
+        }
+        closed => closed,
     }
 }
 
@@ -280,6 +305,7 @@ mod tests {
 
     fn request(action: Action, base: &Path, name: &str) -> LocalVolume {
         LocalVolume {
+            keep_as: None,
             action,
             path: base.join(name).display().to_string(),
             base: base.display().to_string(),

@@ -498,6 +498,7 @@ impl Provisioner {
                 let message = format!("{} is not erased: volume {} has data in it", request.path, other.name());
                 self.record_event(&PERSISTENT_VOLUME, volume.object(), EventType::Warning, "DirectoryKept", message);
             } else {
+                let request = LocalVolume { keep_as: volume::successor(snap, volume), ..request };
                 let removed = self.ask_node(&node, &request).await;
                 if removed.map_err(|status| failed(format!("node {node}: {}", status.message)))?.is_in_progress {
                     return Err(Failure::InProgress);

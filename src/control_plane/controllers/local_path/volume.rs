@@ -15,6 +15,9 @@ const HOST_NAME: &str = "kubernetes.io/hostname";
 /// The annotation in which k3s's provisioner also records the node.
 pub const NODE: &str = "local.path.provisioner/selected-node";
 
+/// With this annotation of a class or a volume, the data of a deleted claim is not kept for a day.
+const ERASE_IMMEDIATELY: &str = "volume.skiff.io/erase-immediately";
+
 /// A volume to provision for a claim.
 #[derive(Debug, PartialEq)]
 pub struct NewVolume {
@@ -113,6 +116,7 @@ fn filled_from(
         user: about.render(parameter("userPattern"))?,
         group: about.render(parameter("groupPattern"))?,
         mode: about.render(parameter("permPattern"))?,
+        keep_as: None,
     };
     let kind = claim.meta().annotation("volumeType").unwrap_or_else(|| parameter("defaultVolumeType"));
     let (field, source) = match kind {
@@ -144,6 +148,10 @@ fn filled_from(
     let mut annotations = json!({PROVISIONED_BY: PROVISIONER, NODE: node});
     if let Some(id) = reclaim::cluster_id(snap) {
         annotations[reclaim::CLUSTER] = id.into();
+    }
+    // The claim of an ephemeral volume is meant to go with its pod.
+    if claim.meta().controller().is_some_and(|owner| owner.kind == "Pod") {
+        annotations[ERASE_IMMEDIATELY] = "true".into();
     }
     let volume = json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec});
     Ok(Some(NewVolume { node, request, volume }))
@@ -242,6 +250,23 @@ pub fn removal(
         None if required.is_some() => Ok(None),
         None => Err("no node is ready".into()),
     }
+}
+
+/// Returns the PersistentVolume that would bring a deleted one back, unless its data is to be erased at once.
+pub fn successor(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> Option<Tree> {
+    let tree = volume.object().tree();
+    let class = snap.find::<StorageClass>("", tree.text("spec.storageClassName"));
+    let mut wishes = class.iter().map(|class| class.meta()).chain([volume.meta()]);
+    if wishes.any(|meta| meta.annotation(ERASE_IMMEDIATELY) == Some("true")) {
+        return None;
+    }
+
+    let claim = volume.spec.claim_ref.as_ref()?;
+    let mut spec = tree.get("spec")?.clone();
+    spec.set("claimRef", json!({"namespace": claim.namespace, "name": claim.name}));
+    let own = [PROVISIONED_BY, NODE, reclaim::CLUSTER].into_iter();
+    let annotations: Tree = own.filter_map(|key| Some((key, volume.meta().annotation(key)?))).collect();
+    Some(json!({"metadata": {"name": volume.name(), "annotations": annotations}, "spec": spec}))
 }
 
 /// The node and request that expand a volume.

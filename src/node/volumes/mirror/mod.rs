@@ -89,7 +89,7 @@ impl MirrorError {
 impl Mirrors {
     /// Returns the body of the answer. Blocks. The caller holds [`operations::lock`] for the path.
     pub fn execute(&self, node: &Node, request: &Request, data: &[u8]) -> Result<Vec<u8>, MirrorError> {
-        if !request.path.is_empty() || !matches!(request.action, Action::ListOld) {
+        if !request.path.is_empty() || !matches!(request.action, Action::ListOld | Action::ListDeleted) {
             provision::checked(&request.path, 2)?;
         }
         let path = Path::new(&request.path);
@@ -107,6 +107,8 @@ impl Mirrors {
             Action::Identify => return Ok(encode(&crate::deletions::identify(&node.state, path)?, &[])),
             Action::KeepOld => old_directories::keep_within(&node.state, path)?,
             Action::ReleaseOld => old_directories::release(&node.state, path)?,
+            Action::ListDeleted => return Ok(encode(&old_directories::deleted::list(&node.state)?, &[])),
+            Action::Undelete => old_directories::deleted::bring_back(&node.state, path)?,
             Action::Locate => return Ok(encode(&self.locate(path, id)?, &[])),
             Action::Read { position, pass } => return self.read(node, request, position, pass),
             Action::Fence => return Ok(encode(&fence::set(&node.state, &node.pods, path, id)?, &[])),

@@ -1,0 +1,164 @@
+//! Keeps the data of a deleted volume for a day, under a hidden name beside its former one. Blocks.
+//!
+//! The deletion of its claim was the order to erase it. So the node does that by itself, when the day is over or the disk
+//! is short.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    KEPT_SECONDS, Record, erase, erase_while, file_of, forget, identity_at, is_short, lock, read, records, write,
+};
+use crate::disk::size_of;
+use crate::quota::{self, Projects};
+use crate::volume_dir::{VolumeDir, id_of};
+use crate::{blocking, mount_points, mounts};
+use skiff_base::room;
+use skiff_object::{Tree, TreePath};
+use skiff_volume_api::mirror::{DeletedVolume, OldDirectory};
+
+const SWEEP_PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// The former path, with its base marked.
+    path: String,
+    volume: Tree,
+}
+
+/// Moves the directory at `path` aside, unless it is missing or empty. Idempotent.
+pub(crate) fn keep(state: &Path, path: &str, volume: &Tree) -> io::Result<()> {
+    let Some(identity) = identity_at(path.as_ref())? else { return Ok(()) };
+    let dir = VolumeDir::at(path.as_ref())?;
+    if dir.open()?.entries()?.is_empty() {
+        return Ok(());
+    }
+    // It could never be erased.
+    if mounts::has_mounts_below(path.as_ref())? {
+        return Err(io::Error::other("something is mounted in it"));
+    }
+
+    let name = format!(".deleted-{}-{}", id_of(path.as_ref()), identity.inode);
+    let (parent, _) = path.rsplit_once('/').ok_or(io::ErrorKind::InvalidInput)?;
+    let directory = OldDirectory {
+        path: format!("{parent}/{name}"),
+        volume: volume.text("metadata.name").into(),
+        replacement: Default::default(),
+        bytes: size_of(path.as_ref()).bytes,
+        seconds_left: KEPT_SECONDS,
+    };
+    let origin = Origin { path: path.into(), volume: volume.clone() };
+    let record = Record { directory, identity, is_counting: false, deleted: Some(origin) };
+
+    // The record comes first, because nothing would ever erase the hidden directory without it.
+    let _alone = lock();
+    match write(state, &record) {
+        // Deleting a claim is how users make room.
+        Err(_) if is_short(record.parent()) => return Ok(()),
+        written => written?,
+    }
+    dir.rename(name.as_ref())?;
+    move_quota(state, path.as_ref(), record.path())
+}
+
+pub(crate) fn list(state: &Path) -> io::Result<Vec<DeletedVolume>> {
+    let present = records(state)?.into_iter().filter(Record::is_present);
+    Ok(present.filter_map(|it| Some(DeletedVolume { volume: it.deleted?.volume, directory: it.directory })).collect())
+}
+
+/// Gives the hidden directory at `path` its former name.
+pub(crate) fn bring_back(state: &Path, path: &Path) -> io::Result<()> {
+    let _alone = lock();
+    let record = read(&file_of(state, path))?.filter(Record::is_present);
+    let Some((origin, record)) = record.and_then(|record| Some((record.deleted.clone()?, record))) else {
+        return Err(io::Error::other("its data has been erased"));
+    };
+
+    let former = Path::new(&origin.path);
+    if identity_at(former)?.is_some() {
+        return Err(io::Error::other(format!("another directory is now at {}", former.display())));
+    }
+    VolumeDir::at(path)?.rename(former.file_name().ok_or(io::ErrorKind::InvalidInput)?)?;
+    move_quota(state, path, former)?;
+    mount_points::note(state, former);
+    forget(state, &record)
+}
+
+pub(crate) async fn run(state: &Path) {
+    loop {
+        tokio::time::sleep(SWEEP_PERIOD).await;
+        if let Err(error) = blocking(state, sweep).await {
+            tracing::debug!(%error, "cannot erase the directory of a deleted volume; retrying");
+        }
+    }
+}
+
+fn sweep(state: &Path) -> io::Result<()> {
+    let mut result = Ok(());
+    for record in records(state)?.iter().filter(|it| it.deleted.is_some() && it.directory.seconds_left == 0) {
+        let _alone = lock();
+        // Meanwhile, a pod may have got it. Without its directory, its disk may be mounted later.
+        if file_of(state, record.path()).exists() && record.is_present() {
+            result = result.and(erase(state, record));
+        }
+    }
+    // An image that is being unpacked gives its space back.
+    let is_in_the_way =
+        |it: &Record| it.deleted.is_some() && is_short(it.parent()) && !room::is_unpacking_on(it.parent());
+    result.and(erase_while(state, is_in_the_way))
+}
+
+fn move_quota(state: &Path, from: &Path, to: &Path) -> io::Result<()> {
+    let [from, to] = [from, to].map(|path| path.components().collect::<std::path::PathBuf>());
+    quota::rename(&from, &to, &Projects::in_dir(state)).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::PathBuf;
+
+    use super::super::count;
+    use super::*;
+    use skiff_object::tree::json;
+
+    /// Returns the root, the kubelet's directory, and the former path of a deleted volume.
+    fn deleted() -> (tempfile::TempDir, PathBuf, PathBuf) {
+        let root = tempfile::tempdir().unwrap();
+        let (state, path) = (root.path().join("state"), root.path().join("base/volume"));
+        fs::create_dir_all(&path).unwrap();
+        fs::write(path.join("data"), "orders").unwrap();
+        keep(&state, path.to_str().unwrap(), &json!({"metadata": {"name": "pvc-1"}})).unwrap();
+        (root, state, path)
+    }
+
+    #[test]
+    fn a_deleted_volume_comes_back_unless_its_path_is_taken() {
+        let (_root, state, path) = deleted();
+        let hidden = PathBuf::from(&list(&state).unwrap()[0].directory.path);
+        fs::create_dir(&path).unwrap();
+        assert!(bring_back(&state, &hidden).is_err());
+
+        fs::remove_dir(&path).unwrap();
+        bring_back(&state, &hidden).unwrap();
+        assert_eq!(fs::read_to_string(path.join("data")).unwrap(), "orders");
+        assert_eq!(list(&state).unwrap(), []);
+    }
+
+    #[test]
+    fn a_deleted_volume_is_erased_after_a_day_without_a_leader() {
+        let (root, state, _) = deleted();
+        assert_eq!(super::super::list(&state, Path::new("")).unwrap(), []);
+        let left = || fs::read_dir(root.path().join("base")).unwrap().count();
+
+        // The first count begins the day.
+        count(&state, Duration::from_secs(KEPT_SECONDS)).unwrap();
+        assert_eq!((list(&state).unwrap()[0].directory.seconds_left, left()), (KEPT_SECONDS, 1));
+        count(&state, Duration::from_secs(KEPT_SECONDS)).unwrap();
+        sweep(&state).unwrap();
+        assert_eq!(left(), 0);
+    }
+}
