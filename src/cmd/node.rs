@@ -30,7 +30,7 @@ use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::nft;
 use skiff_network::proxy;
-use skiff_network::{KernelNames, PodNetwork, cleanup, firewall, overlay, policy};
+use skiff_network::{KernelNames, PodNetwork, boundary, cleanup, firewall, overlay, policy};
 use skiff_object::User;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
@@ -308,6 +308,8 @@ struct NetworkPlan {
     bridge: String,
     table: String,
     policy_table: String,
+    instance: Option<String>,
+    admitted: Vec<IpNet>,
     proxies_services: bool,
     node_port_addresses: Vec<proxy::model::NodePortAddress>,
     paths: Paths,
@@ -331,6 +333,8 @@ impl NetworkPlan {
             bridge,
             table,
             policy_table,
+            instance: instance.clone(),
+            admitted: setup.node.admitted_networks.clone(),
             proxies_services: setup.components.has(&KUBE_PROXY),
             node_port_addresses: setup.node.node_port_addresses.clone(),
             state_dir: setup.data_dir.join("agent/network"),
@@ -406,6 +410,7 @@ impl NetworkPlan {
             until_done(failure, || host::set_up_without_bridge(&self.dns, has_ipv6)).await;
             host::keep_forwarding(scope, has_ipv6, self.problems.clone());
             overlay::withdraw(&api, &self.overlay).await;
+            boundary::withdraw(&KernelNames::of(self.instance.as_deref()).boundary_table).await;
             self.start_dns(scope, api.cache);
             return cleanup::retire_bridge(&self.bridge).await;
         }
@@ -414,6 +419,7 @@ impl NetworkPlan {
         self.problems.set("NetworkInClusterRange", skiff_config::ranges::conflict(&self.network));
 
         let scope = scope.owned_child("pod network");
+        self.close_boundary(&scope, api.cache.clone()).await;
         let mut pods = self.set_up_bridge(&api.cache, &ips, failure).await;
         host::keep_forwarding(&scope, has_ipv6, self.problems.clone());
         self.start_dns(&scope, api.cache.clone());
@@ -438,6 +444,21 @@ impl NetworkPlan {
             of_cidrs.stop(NETWORK_RETRY).await;
             pods = self.set_up_bridge(&api.cache, &ips, failure).await;
         }
+    }
+
+    /// Returns when the node may forward packets.
+    async fn close_boundary(&self, scope: &Scope, cache: Arc<Cache>) {
+        let config = boundary::Config {
+            names: KernelNames::of(self.instance.as_deref()),
+            backend: self.network.backend,
+            cluster_cidrs: self.network.cluster_cidrs.clone(),
+            service_cidrs: self.network.service_cidrs.clone(),
+            dns_ips: self.own_dns_ips(),
+            admitted: self.admitted.clone(),
+        };
+        let mut may_forward = boundary::start(scope, cache, config, self.nftables.clone(), self.problems.clone());
+        // It fails only when the scope stops.
+        let _ = may_forward.wait_for(|may| *may).await;
     }
 
     async fn set_up_bridge(

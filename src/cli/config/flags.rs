@@ -616,6 +616,9 @@ pub struct NodeFlags {
     /// CIDR ranges of the node's addresses on which node ports are open, or `primary` [default: all addresses]
     #[arg(long, value_name = "CIDR", env = "SKIFF_NODEPORT_ADDRESSES", value_delimiter = ',')]
     pub nodeport_addresses: Vec<NodePortAddress>,
+    /// CIDR ranges outside of the cluster that may reach pods and cluster IPs through this node, and be routed by it
+    #[arg(long, value_name = "CIDR", env = "SKIFF_ADMITTED_NETWORKS", value_delimiter = ',')]
+    pub admitted_networks: Vec<IpNet>,
     /// Labels to register the node with, as KEY=VALUE
     #[arg(long, value_name = "KEY=VALUE", env = "SKIFF_NODE_LABEL", value_delimiter = ',')]
     pub node_label: Vec<NodeLabel>,

@@ -187,6 +187,7 @@ pub struct NodeConfig {
     /// External addresses.
     pub external_ips: Vec<IpAddr>,
     pub node_port_addresses: Vec<skiff_network::proxy::model::NodePortAddress>,
+    pub admitted_networks: Vec<IpNet>,
     pub cloud: skiff_kubelet::node::cloud::Cloud,
     pub labels: Vec<NodeLabel>,
     pub taints: Vec<NodeTaint>,
@@ -498,6 +499,7 @@ fn node(
         iface: flags.flannel_iface,
         external_ips: flags.node_external_ip,
         node_port_addresses: flags.nodeport_addresses,
+        admitted_networks: flags.admitted_networks.iter().map(IpNet::trunc).collect(),
         labels: flags.node_label,
         taints: flags.node_taint,
         resources,

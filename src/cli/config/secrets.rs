@@ -48,7 +48,12 @@ pub fn take_from(arguments: &mut Vec<String>) -> Secrets {
 pub(crate) fn refuse_weak_tokens(config: &ServerConfig) -> Result<()> {
     // A user who may not look into the directory cannot found a cluster there either.
     let may_exist = |file: &str| !matches!(config.data_dir.join(file).try_exists(), Ok(false));
-    if may_exist("server/token") || may_exist("server/db") || config.server.is_some() || config.datastore.is_some() || config.reset.is_some() {
+    if may_exist("server/token")
+        || may_exist("server/db")
+        || config.server.is_some()
+        || config.datastore.is_some()
+        || config.reset.is_some()
+    {
         return Ok(());
     }
     for (flag, token) in [("--token", &config.token), ("--agent-token", &config.agent_token)] {

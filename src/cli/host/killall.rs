@@ -350,7 +350,8 @@ fn remove_tables(names: &KernelNames, data_dir: &Path) {
         embedded.chain(find_program("nft")).chain(bundled).filter(|nft| nft.is_file()).collect();
 
     let (services, policies) = (&names.table, &names.policy_table);
-    for (family, table) in [("ip", services), ("ip6", services), ("inet", policies), ("bridge", policies)] {
+    let of_both = [services, &names.boundary_table].into_iter().flat_map(|table| [("ip", table), ("ip6", table)]);
+    for (family, table) in of_both.chain([("inet", policies), ("bridge", policies)]) {
         // It fails for a table that does not exist. A version that was not unpacked completely does not start.
         let delete =
             |nft: &PathBuf| Command::new(nft).args(["delete", "table", family, table]).stderr(Stdio::null()).status();

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use super::cni::{self, config::Network, config::gateway};
 use super::kernel::{self, KernelError};
 use super::netlink::{Links, NetlinkError, with_netlink};
+use super::nft::Family;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 
@@ -125,10 +126,9 @@ fn restore_forwarding(has_ipv6: bool) -> Option<String> {
 }
 
 fn enable_forwarding(has_ipv6: bool) -> Result<(), KernelError> {
-    kernel::set_parameter(kernel::IPV4_FORWARDING, "1")?;
-    kernel::set_parameter("net/ipv4/conf/all/forwarding", "1")?;
+    kernel::forward(Family::V4)?;
     if has_ipv6 {
-        kernel::forward_ipv6()?;
+        kernel::forward(Family::V6)?;
     }
     Ok(())
 }

@@ -6,7 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use parking_lot::Mutex;
 use tokio::process::Command;
+
+use crate::nft::Family;
 
 /// Modules that the kernel does not load by itself, each with a path that exists once it is loaded or built in.
 ///
@@ -14,8 +17,11 @@ use tokio::process::Command;
 /// Service whose endpoint is another pod on its node.
 const MODULES: &[(&str, &str)] = &[("br_netfilter", "/proc/sys/net/bridge")];
 
-pub const IPV4_FORWARDING: &str = "net/ipv4/ip_forward";
+const IPV4_FORWARDING: &str = "net/ipv4/ip_forward";
 const IPV6_FORWARDING: &str = "net/ipv6/conf/all/forwarding";
+
+/// Held while forwarding is on without its mark.
+static MARKING: Mutex<()> = Mutex::new(());
 
 /// Why the kernel cannot forward pods' traffic.
 #[derive(Debug, thiserror::Error)]
@@ -66,11 +72,43 @@ fn write_parameter(path: PathBuf, value: &'static str) -> Result<(), KernelError
     std::fs::write(&path, value).map_err(|source| KernelError::Parameter { path, value, source })
 }
 
+/// Enables forwarding, and marks it as skiff's if it was off.
+///
+/// Turning it on does so for every link, and means nothing for `lo`. The mark is to turn it off there again. Unlike a
+/// file, this lasts exactly as long as the setting, in each network namespace.
+pub fn forward(family: Family) -> Result<(), KernelError> {
+    let _marking = MARKING.lock();
+    let was_off = !is_on(&forwarding(family, "all"));
+    match family {
+        Family::V4 => set_parameter(IPV4_FORWARDING, "1")?,
+        Family::V6 => forward_ipv6()?,
+    }
+    if was_off { set_parameter(&forwarding(family, "lo"), "0") } else { Ok(()) }
+}
+
+/// Whether somebody else than skiff has enabled forwarding.
+pub fn forwards_for_others(family: Family) -> bool {
+    let _marking = MARKING.lock();
+    ["all", "lo"].iter().all(|link| is_on(&forwarding(family, link)))
+}
+
+pub fn has_ipv6() -> bool {
+    Path::new("/proc/sys/net/ipv6").exists()
+}
+
+fn forwarding(family: Family, link: &str) -> String {
+    format!("net/{}/conf/{link}/forwarding", if family == Family::V4 { "ipv4" } else { "ipv6" })
+}
+
+fn is_on(name: &str) -> bool {
+    std::fs::read_to_string(Path::new("/proc/sys").join(name)).is_ok_and(|value| value.trim() == "1")
+}
+
 /// Enables IPv6 forwarding.
 ///
 /// With forwarding, the kernel ignores router advertisements by default. Interfaces that accept them now are configured
 /// to continue, so that the default route stays.
-pub fn forward_ipv6() -> Result<(), KernelError> {
+fn forward_ipv6() -> Result<(), KernelError> {
     let interfaces = std::fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten().flatten();
     for name in interfaces.filter_map(|entry| entry.file_name().into_string().ok()) {
         let parameter = format!("net/ipv6/conf/{name}/accept_ra");

@@ -1,5 +1,6 @@
 //! The node's network: CNI plugin, routes between nodes, network policies, floating addresses and DNS.
 
+pub mod boundary;
 pub mod cleanup;
 pub mod cni;
 pub mod dns;

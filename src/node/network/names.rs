@@ -9,6 +9,8 @@ pub struct KernelNames {
     pub table: String,
     /// The tables of NetworkPolicies have this name, in the families `inet` and `bridge`.
     pub policy_table: String,
+    /// The tables against machines outside of the cluster have this name, in the families `ip` and `ip6`.
+    pub boundary_table: String,
 }
 
 impl KernelNames {
@@ -19,6 +21,7 @@ impl KernelNames {
             bridge: format!("skiff{}", instance.unwrap_or("0")),
             tunnels: LinkNames::new(instance.unwrap_or_default()),
             policy_table: format!("{table}-policy"),
+            boundary_table: format!("{table}-boundary"),
             table,
         }
     }

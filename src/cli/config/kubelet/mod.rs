@@ -57,9 +57,9 @@ pub struct KubeletFlags {
     /// Time between the node's heartbeats, from 10s to 5m. It counts as unreachable after four
     #[arg(long, value_name = "DURATION", env = "SKIFF_HEARTBEAT_INTERVAL", default_value = "10s")]
     heartbeat_interval: DurationValue,
-    /// Maximum number of processes and threads of a pod; -1 is unlimited
-    #[arg(long, value_name = "COUNT", env = "SKIFF_POD_MAX_PIDS", default_value_t = -1, allow_negative_numbers = true)]
-    pod_max_pids: i64,
+    /// Maximum number of processes and threads of a pod; -1 is unlimited [default: 16384, or half of the machine's if that is less]
+    #[arg(long, value_name = "COUNT", env = "SKIFF_POD_MAX_PIDS", allow_negative_numbers = true)]
+    pod_max_pids: Option<i64>,
     /// Enforce CPU limits
     #[arg(long, value_name = "BOOL", env = "SKIFF_CPU_CFS_QUOTA", default_value_t = true,
           action = ArgAction::Set, value_parser = BoolishValueParser::new())]
@@ -176,7 +176,8 @@ impl KubeletFlags {
             restart_delay_max,
             heartbeat_interval,
             limits: LimitPolicy {
-                pod_pids_max: Some(self.pod_max_pids).filter(|pids| *pids > 0),
+                pod_pids_max: Some(self.pod_max_pids.unwrap_or_else(skiff_kubelet::node::facts::default_pod_pids_max))
+                    .filter(|pids| *pids > 0),
                 ignores_cpu_limits: !self.cpu_cfs_quota,
                 kills_one_process: self.single_process_oom_kill,
                 allows_swap: self.swap_behavior == SwapBehavior::LimitedSwap,

@@ -159,4 +159,14 @@ mod tests {
         assert_eq!(headers.get_all("x-remote-group").iter().count(), 2);
         assert_eq!(headers["x-remote-extra-example.com%2f%4bey"], "v");
     }
+
+    #[test]
+    fn a_user_whose_name_is_not_ascii_reaches_an_extension_server() {
+        let mut headers = HeaderMap::new();
+        set_user_headers(&mut headers, &User::named("Zoë", &["Büro"]));
+        assert_eq!(
+            ["user", "group"].map(|name| headers[format!("{SPOKEN_FOR}{name}")].as_bytes()),
+            ["Zoë".as_bytes(), "Büro".as_bytes()]
+        );
+    }
 }

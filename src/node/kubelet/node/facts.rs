@@ -23,6 +23,16 @@ pub struct Facts {
     pub huge_pages: Vec<HugePages>,
 }
 
+fn pids_max() -> Option<u64> {
+    [PID_MAX, THREADS_MAX].iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok()).min()
+}
+
+/// Returns a limit of processes that databases stay below, and with which one pod leaves half of a small machine's.
+pub fn default_pod_pids_max() -> i64 {
+    const LIMIT: u64 = 16_384;
+    pids_max().map_or(LIMIT, |all| LIMIT.min(all / 2)) as i64
+}
+
 impl Facts {
     /// Reads the capacity; unreadable values are 0.
     pub fn read(data_dir: &Path, pods_max: u32) -> Self {
@@ -30,8 +40,7 @@ impl Facts {
         let memory_bytes = meminfo("MemTotal").unwrap_or_default() * 1024;
         let disk = rustix::fs::statvfs(data_dir).ok();
         let disk_bytes = disk.map_or(0, |disk| disk.f_blocks * disk.f_frsize);
-        let pids = [PID_MAX, THREADS_MAX].iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-        let pids = pids.min().unwrap_or_default();
+        let pids = pids_max().unwrap_or_default();
         Self { cpus, memory_bytes, disk_bytes, pids, pods_max, huge_pages: HugePages::read() }
     }
 

@@ -4,7 +4,7 @@
 
 pub mod cloud;
 pub(crate) mod enforce;
-pub(crate) mod facts;
+pub mod facts;
 pub mod host;
 pub mod kernel;
 pub(crate) mod lease;

@@ -1,9 +1,9 @@
 //! VXLAN links: Ethernet frames between nodes, in UDP packets.
 
-use std::net::Ipv6Addr;
+use std::net::IpAddr;
 
 use rtnetlink::packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkInfo, LinkMessage};
-use rtnetlink::{LinkUnspec, LinkVxlan};
+use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVxlan};
 
 use super::{Links, Mac, NetlinkError};
 use crate::kernel::ignore_router_advertisements;
@@ -16,9 +16,18 @@ pub struct Vxlan<'a> {
     pub port: u16,
     pub mac: Mac,
     pub mtu: u32,
-    /// Whether the underlay is IPv6. The kernel does not report this for an existing link, so each family needs its own
-    /// link name.
-    pub is_over_ipv6: bool,
+    /// The source address of the outer packets, which may be unspecified. A link cannot change its family, and the kernel
+    /// does not always report it, so each family needs its own link name.
+    pub source: IpAddr,
+}
+
+impl Vxlan<'_> {
+    fn source_setting(&self) -> InfoVxlan {
+        match self.source {
+            IpAddr::V4(ip) => InfoVxlan::Local(ip),
+            IpAddr::V6(ip) => InfoVxlan::Local6(ip),
+        }
+    }
 }
 
 impl Links {
@@ -35,10 +44,8 @@ impl Links {
             }
             self.remove(wanted.name).await?;
         }
-        let mut link = LinkVxlan::new(wanted.name, wanted.id).port(wanted.port).learning(false);
-        if wanted.is_over_ipv6 {
-            link = link.local6(Ipv6Addr::UNSPECIFIED);
-        }
+        let link = LinkVxlan::new(wanted.name, wanted.id).port(wanted.port).learning(false);
+        let link = link.append_info_data(wanted.source_setting());
         let link = link.address(wanted.mac.0.to_vec()).mtu(wanted.mtu).up().build();
         let made = self.0.link().add(link).execute().await;
         made.map_err(NetlinkError::change(format!("make VXLAN link {}", wanted.name)))?;
@@ -47,6 +54,13 @@ impl Links {
     }
 
     async fn adjust(&self, link: &LinkMessage, wanted: &Vxlan<'_>) -> Result<(), NetlinkError> {
+        let source = settings_of(link).iter().find(|it| matches!(it, InfoVxlan::Local(_) | InfoVxlan::Local6(_)));
+        if source.map_or(!wanted.source.is_unspecified(), |source| *source != wanted.source_setting()) {
+            let change = LinkMessageBuilder::<LinkVxlan>::new(wanted.name).append_info_data(wanted.source_setting());
+            let changed = self.0.link().change(change.build()).execute().await;
+            changed.map_err(NetlinkError::change(format!("change the address of VXLAN link {}", wanted.name)))?;
+        }
+
         let has = |attribute: &LinkAttribute| link.attributes.contains(attribute);
         let mac = LinkAttribute::Address(wanted.mac.0.to_vec());
         let is_up = link.header.flags.contains(rtnetlink::packet_route::link::LinkFlags::Up);
@@ -61,7 +75,7 @@ impl Links {
     }
 }
 
-fn is_like(link: &LinkMessage, wanted: &Vxlan<'_>) -> bool {
+fn settings_of(link: &LinkMessage) -> &[InfoVxlan] {
     let infos = link.attributes.iter().find_map(|attribute| match attribute {
         LinkAttribute::LinkInfo(infos) => Some(infos),
         _ => None,
@@ -70,7 +84,11 @@ fn is_like(link: &LinkMessage, wanted: &Vxlan<'_>) -> bool {
         LinkInfo::Data(InfoData::Vxlan(settings)) => Some(settings),
         _ => None,
     });
-    let Some(settings) = settings else { return false };
+    settings.map_or(&[], Vec::as_slice)
+}
+
+fn is_like(link: &LinkMessage, wanted: &Vxlan<'_>) -> bool {
+    let settings = settings_of(link);
     [InfoVxlan::Id(wanted.id), InfoVxlan::Port(wanted.port), InfoVxlan::Learning(false)]
         .iter()
         .all(|setting| settings.contains(setting))

@@ -152,3 +152,12 @@ pub fn goto_verdict(chain: &str) -> Expression<'_> {
 pub fn look_up<'a>(key: Expression<'a>, map: &str) -> Statement<'a> {
     Statement::VerdictMap(VerdictMap { key, data: named(map) })
 }
+
+pub fn connection(key: &'static str) -> Expression<'static> {
+    Expression::Named(NamedExpression::CT(CT { key: key.into(), family: None, dir: None }))
+}
+
+/// Whether the connection has a status, such as `dnat`.
+pub fn has_status(status: &'static str) -> Statement<'static> {
+    Statement::Match(Match { left: connection("status"), right: text(status), op: Operator::IN })
+}

@@ -33,6 +33,11 @@ impl Reporter {
         Self { problems, reason: "PolicyRulesFail", effect, failing_since: None }
     }
 
+    pub fn of_boundary(problems: Problems) -> Self {
+        let effect = "the rules that keep other machines from pods are out of date";
+        Self { problems, reason: "BoundaryRulesFail", effect, failing_since: None }
+    }
+
     pub fn of_source_filter(problems: Problems) -> Self {
         let effect = "pods can get around NetworkPolicies with forged source addresses; the filter against that needs \
                       a kernel with CONFIG_NF_TABLES_BRIDGE";

@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub(crate) use self::apply::LinkNames;
 pub use self::peer::pod_cidrs;
+pub(crate) use self::peer::{VXLAN_ID, addresses};
+pub(crate) use self::vxlan::PORT as VXLAN_PORT;
 
 use self::apply::{Kernel, Tunnel};
 use self::check::Target;

@@ -76,6 +76,12 @@ impl Peer {
     }
 }
 
+/// The addresses from which the node's packets may come.
+pub fn addresses(node: &ObjectView<Node>) -> Vec<IpAddr> {
+    let listed = node.status.addresses.iter().filter_map(|address| address.address.parse().ok());
+    Peer::of(node).endpoints.into_iter().chain(listed).collect()
+}
+
 /// The node's pod CIDRs.
 pub fn pod_cidrs(node: &Node) -> Vec<IpNet> {
     let one = std::slice::from_ref(&node.spec.pod_cidr);

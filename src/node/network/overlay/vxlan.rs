@@ -1,6 +1,6 @@
 //! The node's VXLAN link, compatible with flannel: one neighbour entry and one forwarding entry per peer.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::apply::{ApplyError, Tunnel, add_own_addresses};
 use super::peer::VXLAN_ID;
@@ -12,8 +12,12 @@ pub const PORT: u16 = 8472;
 
 /// Ensures that the link exists. Returns its index.
 pub async fn prepare(links: &Links, name: &str, mac: Mac, tunnel: Tunnel<'_>) -> Result<u32, ApplyError> {
-    let is_over_ipv6 = tunnel.machine.is_ipv6();
-    let wanted = Vxlan { name, id: VXLAN_ID, port: PORT, mac, mtu: tunnel.mtu, is_over_ipv6 };
+    // Peers accept only the address that they know. The kernel might choose another, such as a temporary one.
+    let is_own = links.addresses().await?.iter().any(|own| own.ip == tunnel.machine);
+    let any: IpAddr =
+        if tunnel.machine.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    let source = if is_own { tunnel.machine } else { any };
+    let wanted = Vxlan { name, id: VXLAN_ID, port: PORT, mac, mtu: tunnel.mtu, source };
     let link = links.ensure_vxlan(&wanted).await.map_err(|error| match error.errno() {
         Some(nix::libc::EOPNOTSUPP) => ApplyError::NoVxlan,
         Some(nix::libc::EEXIST) => ApplyError::VxlanInUse,

@@ -292,7 +292,7 @@ impl Enforcer {
         let egress = services::policies(&cluster, &model, &held);
         pods.hold(&mut model, held, &declared.pods);
         let listeners = self.judge_services(&own, &cluster, &mut model, &egress);
-        let protected = Protected::by_policies(&cluster, &model, &self.services.dns.cluster_cidrs);
+        let protected = Protected::of(&cluster, &model, &self.services.dns.cluster_cidrs);
 
         let subscribed = self.addresses.take();
         self.addresses = (ingress.is_some() || !egress.is_empty())

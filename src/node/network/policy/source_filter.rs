@@ -1,6 +1,7 @@
 //! Keeps the rules of [`spoofing`] in the kernel.
 //!
-//! A kernel may lack nftables for bridges. A failure is therefore reported, but holds up neither policies nor pods.
+//! A kernel may lack nftables for bridges. A failure therefore holds up neither policies nor pods, and is
+//! reported only while there is a policy.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,8 +32,6 @@ pub struct SourceFilter {
     table: Table<SourceRules>,
     state_dir: PathBuf,
     reporter: Reporter,
-    /// The kernel is known to have no table.
-    is_absent: bool,
     failures: u32,
 }
 
@@ -43,14 +42,14 @@ impl SourceFilter {
             table: spoofing::table(&config.table),
             state_dir: config.state_dir.clone(),
             reporter: Reporter::of_source_filter(config.problems.clone()),
-            is_absent: false,
             failures: 0,
         }
     }
 
-    /// Applies the rules for the node's present sandboxes, or removes the table if nothing needs protection.
-    pub async fn update(&mut self, protected: Option<Protected>) {
-        let outcome = self.apply(protected).await;
+    /// Applies the rules for the node's present sandboxes.
+    pub async fn update(&mut self, protected: Protected) {
+        let has_policies = protected.has_policies;
+        let outcome = self.apply(protected).await.or_else(|error| if has_policies { Err(error) } else { Ok(()) });
         self.reporter.report(outcome.as_ref().err(), Instant::now().into_std());
 
         if let (Err(error), 0) = (&outcome, self.failures) {
@@ -69,19 +68,8 @@ impl SourceFilter {
         self.table.check().await;
     }
 
-    async fn apply(&mut self, protected: Option<Protected>) -> Result<(), FilterError> {
-        match protected {
-            Some(protected) => {
-                self.is_absent = false;
-                let rules = SourceRules::new(&self.name, protected, &cni::attachments(&self.state_dir)?);
-                self.table.apply(rules).await?;
-            }
-            None if self.is_absent => (),
-            None => {
-                self.table.remove_if_listed().await?;
-                self.is_absent = true;
-            }
-        }
-        Ok(())
+    async fn apply(&mut self, protected: Protected) -> Result<(), FilterError> {
+        let rules = SourceRules::new(&self.name, protected, &cni::attachments(&self.state_dir)?);
+        Ok(self.table.apply(rules).await?)
     }
 }

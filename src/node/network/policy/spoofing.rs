@@ -15,7 +15,7 @@ use nftables::schema::SetType;
 use nftables::stmt::Statement;
 use nftables::types::{NfChainType, NfFamily, NfHook};
 
-use super::model::{self, Direction, Model};
+use super::model::{Direction, Model};
 use super::ruleset::LINK_LOCAL;
 use crate::cni::Attachment;
 use crate::netlink::Mac;
@@ -24,7 +24,7 @@ use crate::nft::expr::{
     number, set, source, text,
 };
 use crate::nft::{Family, Rules, Table, Transaction};
-use skiff_client::{ObjectView, Snapshot};
+use skiff_client::Snapshot;
 use skiff_object::view::NetworkPolicy;
 
 const PREROUTING: &str = "prerouting";
@@ -53,9 +53,7 @@ const ROUTER_MESSAGES: [u16; 2] = [134, 137];
 #[derive(Clone, Debug)]
 pub struct SourceRules {
     table: Arc<str>,
-    /// No pod may use an address of these networks, except its own.
-    reserved: Vec<IpNet>,
-    /// No pod may tell its neighbours that it has an address of these networks, except its own.
+    /// No pod may use or claim an address of these networks, except its own.
     pod_networks: Vec<IpNet>,
     content: Content,
 }
@@ -72,30 +70,20 @@ struct Content {
 pub struct Protected {
     /// These are the addresses of the pods that are isolated for egress.
     isolated: BTreeSet<IpAddr>,
-    reserved: Vec<IpNet>,
     pod_networks: Vec<IpNet>,
+    /// Whether any node has a policy that a forged packet could get around.
+    pub has_policies: bool,
 }
 
 impl Protected {
-    /// Returns `None` if there is no policy to get around. `cluster` contains the policies of all nodes, because a
-    /// forged packet may go to any node.
-    pub(crate) fn by_policies(cluster: &Snapshot, model: &Model, cluster_cidrs: &[IpNet]) -> Option<Self> {
-        let policies = cluster.list::<NetworkPolicy>("");
-        if policies.is_empty() && model.pods.is_empty() {
-            return None;
-        }
-
+    pub(crate) fn of(cluster: &Snapshot, model: &Model, cluster_cidrs: &[IpNet]) -> Self {
         let isolated = model.pods.iter().filter(|pod| pod.direction == Direction::Egress);
-        Some(Self {
+        Self {
             isolated: isolated.flat_map(|pod| pod.ips.iter().copied()).collect(),
-            reserved: if policies.iter().any(admits_by_source) { cluster_cidrs.to_vec() } else { Vec::new() },
             pod_networks: cluster_cidrs.to_vec(),
-        })
+            has_policies: !model.pods.is_empty() || !cluster.list::<NetworkPolicy>("").is_empty(),
+        }
     }
-}
-
-fn admits_by_source(policy: &ObjectView<NetworkPolicy>) -> bool {
-    model::has_direction(policy, Direction::Ingress) && policy.spec.ingress.iter().any(|rule| !rule.peers.is_empty())
 }
 
 /// Returns the table of this name in the kernel.
@@ -114,7 +102,7 @@ impl SourceRules {
             // A pod with several interfaces answers through the first that has a route, from any of its addresses.
             content.own.extend(ports.iter().flat_map(|port| ips.iter().map(|ip| (port.clone(), *ip))));
         }
-        Self { table: table.clone(), reserved: protected.reserved, pod_networks: protected.pod_networks, content }
+        Self { table: table.clone(), pod_networks: protected.pod_networks, content }
     }
 
     fn rules(&self) -> Vec<Vec<Statement<'static>>> {
@@ -129,7 +117,7 @@ impl SourceRules {
         for family in Family::ALL {
             rules.push(vec![is(concat(vec![port(), source(family)]), named(own_set(family))), Statement::Accept(None)]);
         }
-        for cidr in &self.reserved {
+        for cidr in &self.pod_networks {
             rules.push(vec![is(source(Family::of_network(cidr)), network(*cidr)), Statement::Drop(None)]);
         }
 
@@ -259,10 +247,7 @@ impl Rules for SourceRules {
     }
 
     fn difference<'a>(&'a self, old: &'a Self) -> Transaction<'a> {
-        if self.reserved != old.reserved
-            || self.pod_networks != old.pod_networks
-            || self.content.own_ipv6().ne(old.content.own_ipv6())
-        {
+        if self.pod_networks != old.pod_networks || self.content.own_ipv6().ne(old.content.own_ipv6()) {
             return self.replacement();
         }
 
@@ -290,7 +275,7 @@ mod tests {
             ips: vec![ip.parse().unwrap()],
         };
         let protected =
-            Protected { isolated: [isolated.parse().unwrap()].into(), reserved: Vec::new(), pod_networks: Vec::new() };
+            Protected { isolated: [isolated.parse().unwrap()].into(), has_policies: true, pod_networks: Vec::new() };
         SourceRules::new(&"t".into(), protected, &sandboxes.iter().map(attach).collect::<Vec<_>>())
     }
 

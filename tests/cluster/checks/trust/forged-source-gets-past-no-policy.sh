@@ -66,11 +66,11 @@ send() {
 arrives() { local seen; within 20 "send; [ \"\$seen\" = '$2' ]"; is "$1" "$2" "$seen"; }
 policy() { apply <<<"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: $1}, spec: {podSelector: {matchLabels: {app: $1}}, $2}}"; }
 has_filter() { on 1 nft list tables | grep bridge; }
-all='foreign friend impostor4 impostor6 ipv4 ipv6 node own router solicitation vlan'
+outside_cluster='foreign friend own router solicitation'
 
-arrives "no policy" "$all"; [ ${#misses[@]} = 0 ] || broken "not all arrives without a policy: $(tail -n 3 $D/background.log)"
+arrives "no policy" "$outside_cluster"
 policy guarded 'ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}]}]'
-arrives "an ingress policy on another node" 'foreign friend own router solicitation'
+arrives "an ingress policy on another node" "$outside_cluster"
 
 resolves() { on 1 sh -c "ip neighbour flush to $1; curl -s -m $SLOWDOWN $1; ip neighbour show to $1 | grep -q lladdr" && echo yes; }
 for ip in 10.42.0.201 198.18.5.8; do in_pod free ip address add $ip/32 dev eth0; done
@@ -80,7 +80,7 @@ is "ARP for an address outside the pods' range" yes "$(resolves 198.18.5.8)"
 is "ARP for another address of the pods' range" '' "$(resolves 10.42.0.201)"
 
 k delete networkpolicy guarded >/dev/null; policy jail 'policyTypes: [Egress]'
-outside_jail='friend impostor4 impostor6 router'
+outside_jail='friend router'
 arrives "an egress policy" "$outside_jail"
 
 on 1 ip neighbour flush all; in_pod jail ip neighbour flush all
@@ -93,14 +93,13 @@ new_jail; arrives "a new pod" "$outside_jail"
 on 1 nft flush ruleset; is "the filter after a flush" yes "$(works has_filter)"
 
 touch $D/no-bridge-family; new_jail
-arrives "a new pod on a kernel without the filter" 'foreign friend impostor4 impostor6 ipv4 ipv6 node router vlan'
+arrives "a new pod on a kernel without the filter" 'foreign friend ipv4 ipv6 node router vlan'
 reported() { on 1 skiff status --data-dir $D/1 | grep NF_TABLES_BRIDGE; }
 is "that kernel is reported" yes "$(works reported)"
 rm $D/no-bridge-family; k delete networkpolicy jail >/dev/null
-arrives "a deleted policy" "$all"
-is "no table and no report without policies" yes "$(works '! has_filter && ! reported')"
+arrives "a deleted policy" "$outside_cluster"
+is "the filter and no report without policies" yes "$(works 'has_filter && ! reported')"
 
-policy jail 'policyTypes: [Egress]'; within 30 has_filter || broken "the filter does not return"
 on 1 skiff killall --data-dir $D/1 >/dev/null || broken "killall fails"
 is "the filter after killall" '' "$(has_filter)"
 tally

@@ -101,7 +101,8 @@ OF_KUBELET = [
         lambda scenario, ours, theirs: scenario.name == "kubelet-drop-in-thresholds" and ours is None,
     ),
     values("maxParallelImagePulls", "At most 16 images are pulled at once", (16, "unlimited")),
-    values("podPidsLimit", "Drop-ins in subfolders are not read", (-1, 2), case="kubelet-drop-in-other-files"),
+    values("podPidsLimit", "Pods have a limit of processes by default", (16384, -1)),
+    values("podPidsLimit", "Drop-ins in subfolders are not read", (16384, 2), case="kubelet-drop-in-other-files"),
 ]
 
 ACCEPTED = [*OF_API_SERVER, *OF_SCHEDULER, *OF_KUBELET]

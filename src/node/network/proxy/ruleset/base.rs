@@ -7,15 +7,15 @@ use nftables::expr::{Expression, FibFlag, MetaKey};
 use nftables::stmt::{Reject, RejectType, Statement};
 use nftables::types::{NfChainType, NfHook, RejectCode};
 
-use super::expr::{self, has_status, look_up, masquerade_marked, translate_to_one_of};
+use super::expr::{self, look_up, masquerade_marked, translate_to_one_of};
 use super::{
     ADDED_CLUSTER_IPS, CLUSTER, DISCARD, HAIRPINS, NODE_PORT_ADDRESSES, POOL_ADDRESSES, PortMap, REFUSE, SERVICES,
     localhost,
 };
 use crate::dns;
 use crate::nft::expr::{
-    address, concat, destination, destination_port, goto, is, is_connection, is_local, is_not, is_not_local, jump,
-    meta, named, network, number, range, set, source, text,
+    address, concat, destination, destination_port, goto, has_status, is, is_connection, is_local, is_not,
+    is_not_local, jump, meta, named, network, number, range, set, source, text,
 };
 use crate::nft::{Family, Transaction};
 use crate::proxy::model::Node;

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use nftables::expr::{BinaryOperation, CT, Expression, Map, MetaKey, NamedExpression, NgMode, Numgen, SetItem};
-use nftables::stmt::{Mangle, Match, NAT, NATFlag, Operator, Set, SetOp, Statement, VerdictMap};
+use nftables::expr::{BinaryOperation, Expression, Map, MetaKey, NamedExpression, NgMode, Numgen, SetItem};
+use nftables::stmt::{Mangle, NAT, NATFlag, Set, SetOp, Statement, VerdictMap};
 
 use super::PortMap;
 use crate::nft::Family;
-use crate::nft::expr::{address, concat, destination, destination_port, goto_verdict, is_not, meta, number, text};
+use crate::nft::expr::{address, concat, destination, destination_port, goto_verdict, is_not, meta, number};
 
 /// Marks packets for masquerading, so that replies return through this node.
 const MASQUERADE_MARK: u32 = 0x4000;
@@ -78,13 +78,4 @@ pub fn masquerade_marked() -> Vec<Statement<'static>> {
 pub fn masquerade() -> Statement<'static> {
     let flags = Some([NATFlag::FullyRandom].into());
     Statement::Masquerade(Some(NAT { addr: None, family: None, port: None, flags }))
-}
-
-pub fn connection(key: &'static str) -> Expression<'static> {
-    Expression::Named(NamedExpression::CT(CT { key: key.into(), family: None, dir: None }))
-}
-
-/// Whether the connection has a status, such as `dnat`.
-pub fn has_status(status: &'static str) -> Statement<'static> {
-    Statement::Match(Match { left: connection("status"), right: text(status), op: Operator::IN })
 }

@@ -11,8 +11,9 @@ use nftables::stmt::{Mangle, Statement};
 use nftables::types::{NfChainType, NfHook};
 
 use super::base::DNAT;
-use super::expr::{connection, has_status, is_marked, mark_for_masquerade};
+use super::expr::{is_marked, mark_for_masquerade};
 use crate::nft::expr::{address, destination, is, is_not, meta, source, text};
+use crate::nft::expr::{connection, has_status};
 use crate::nft::{Family, Transaction};
 use crate::proxy::model::Node;
 
