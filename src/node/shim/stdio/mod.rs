@@ -151,7 +151,9 @@ impl Prepared {
                 // A process may well end without reading its input.
                 streams.input =
                     input.map(|(fifo, pipe)| spawn_local(async move { _ = copy(&fifo, &pipe, pending()).await }));
-                streams.outputs.extend(outputs.into_iter().map(|(pipe, sink)| spawn_local(copy_output(pipe, sink, reader.cloned()))));
+                streams.outputs.extend(
+                    outputs.into_iter().map(|(pipe, sink)| spawn_local(copy_output(pipe, sink, reader.cloned()))),
+                );
             }
             Wiring::Terminal { socket, input, output } => {
                 let master = Rc::new(context.at_most(CONNECT_TIMEOUT).wait(socket.receive()).await??);

@@ -85,7 +85,9 @@ fn a_local_volume_is_cloned_and_restored_on_its_node() {
     site.wait("the volumes to be deleted", |site| site.kubectl("get pv -o name").is_empty());
 
     // The snapshot outlives its volume.
-    let count = |dir: &str| fs::read_dir(storage.path().join(dir)).unwrap().count();
+    let names = |dir: &str| fs::read_dir(storage.path().join(dir)).unwrap().map(|entry| entry.unwrap().file_name());
+    // The data of deleted claims stays for a day.
+    let count = |dir: &str| names(dir).filter(|name| !name.to_string_lossy().starts_with(".deleted-")).count();
     assert_eq!(count(""), 1);
     assert_eq!(count(".snapshots"), 1);
     site.kubectl("delete volumesnapshot monday");

@@ -88,14 +88,14 @@ fn an_interrupted_download_is_resumed_by_the_next_run() {
 #[test]
 fn an_upgrade_that_does_not_become_ready_is_rolled_back() {
     let m = Machine::start();
-    m.run("program v0; program v1; program v2 kubectl; install v1 agent -t one");
+    m.run("program v0; program v1; program v2 kubectl; install v1 agent --node-label n=one");
     m.fails("bare $SOURCES/install.sh rollback", "no previous version");
-    m.run("install v2 agent -t two; install v2 agent -t two; rm running");
-    m.fails("SKIFF_INSTALL_WAIT_SECS=1 install v0 agent -t three", "rolled back to skiff v2");
+    m.run("install v2 agent --node-label n=two; install v2 agent --node-label n=two; rm running");
+    m.fails("SKIFF_INSTALL_WAIT_SECS=1 install v0 agent --node-label n=three", "rolled back to skiff v2");
     m.run("timeout 60 sh -c 'until [ -e /run/skiff-test.ready ]; do sleep 0.1; done'; test -L bin/kubectl");
-    assert_eq!(m.read("running"), "v2 agent -t two");
+    assert_eq!(m.read("running"), "v2 agent --node-label n=two");
     m.run("bare $SOURCES/install.sh rollback; test ! -L bin/kubectl");
-    assert_eq!(m.read("running"), "v1 agent -t one");
+    assert_eq!(m.read("running"), "v1 agent --node-label n=one");
 }
 
 #[test]
@@ -458,7 +458,7 @@ fn the_uninstaller_erases_nothing_while_something_starts_skiff_again() {
     m.run(&format!(r#"mkdir -p data/server/tls; while :; do python3 -c "{skiff}" || true; done >/dev/null 2>&1 &"#));
     m.run("timeout 60 sh -c 'until [ -e locked ]; do sleep 0.05; done'");
 
-    m.fails("$REAL uninstall --data-dir data", "stop it where it is started");
+    m.fails("$REAL uninstall --yes --data-dir data", "stop it where it is started");
     m.run("test -e data/server/tls");
 }
 
