@@ -88,10 +88,10 @@ fn an_interrupted_download_is_resumed_by_the_next_run() {
 #[test]
 fn an_upgrade_that_does_not_become_ready_is_rolled_back() {
     let m = Machine::start();
-    m.run("program v0; program v1; program v2 kubectl; install v1 agent --node-label n=one");
+    m.run("program v0; program v1; program v2 kubectl; install v1 agent -t one --node-label n=one");
     m.fails("bare $SOURCES/install.sh rollback", "no previous version");
-    m.run("install v2 agent --node-label n=two; install v2 agent --node-label n=two; rm running");
-    m.fails("SKIFF_INSTALL_WAIT_SECS=1 install v0 agent --node-label n=three", "rolled back to skiff v2");
+    m.run("install v2 agent -t two --node-label n=two; install v2 agent -t two --node-label n=two; rm running");
+    m.fails("SKIFF_INSTALL_WAIT_SECS=1 install v0 agent -t three --node-label n=three", "rolled back to skiff v2");
     m.run("timeout 60 sh -c 'until [ -e /run/skiff-test.ready ]; do sleep 0.1; done'; test -L bin/kubectl");
     assert_eq!(m.read("running"), "v2 agent --node-label n=two");
     m.run("bare $SOURCES/install.sh rollback; test ! -L bin/kubectl");
