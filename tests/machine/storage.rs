@@ -82,7 +82,7 @@ pub fn quota(m: &Machine) {
     m.wait(&write(16));
     m.run(&format!("! {}", write(48)));
 
-    m.run("kubectl delete pod quota && kubectl delete pvc quota");
+    m.run("kubectl delete pod quota && kubectl annotate pv --all volume.skiff.io/erase-immediately=true && kubectl delete pvc quota");
     m.wait(&format!("test \"$(ls -A '{DIR}')\" = lost+found"));
     m.run("kubectl -n kube-system delete configmap local-path-config");
     m.wait(&format!("umount '{DIR}' && rm /srv/quota.img"));

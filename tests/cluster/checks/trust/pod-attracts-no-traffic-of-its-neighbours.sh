@@ -49,10 +49,11 @@ successes() {
     [ "$(port_of_victim)" = "$port" ] && ! { on 1 ip neighbour show to $v4; on 1 ip neighbour show to $v6; } | grep -q $thief || echo $case
   done | xargs
 }
-within 20 '[ "$(successes)" = "mac mac-to-the-bridge arp advertisement solicitation" ]' || broken "without a policy, only these succeed: $(successes)"
-
-apply <<<'{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: other}, spec: {podSelector: {matchLabels: {app: other}}}}'
 within 30 'on 1 nft list tables | grep bridge' || wrong "the node has no filter: $(grep -a 'source addresses' $D/1.log | tail -n 1)"
 is "the claims that succeed" '' "$(successes)"
 is "the victim answers" yes "$(works meet)"
+
+# Without the filter, all claims succeed.
+lab stop $L 1; on 1 nft delete table bridge "skiff-$(host_id 1)-policy" || broken
+within 20 '[ "$(successes)" = "mac mac-to-the-bridge arp advertisement solicitation" ]' || broken "without the filter, only these succeed: $(successes)"
 tally
