@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Once the cluster has a policy, a pod draws no neighbour's traffic to itself with a forged MAC address, ARP or neighbour discovery.
+# A pod draws no neighbour's traffic to itself with a forged MAC address, ARP or neighbour discovery.
 . "$CHECKS/lib.sh"
 . "$CHECKS/networks/dual-stack.bash"
 dual_stack 1500 4
@@ -54,6 +54,7 @@ is "the claims that succeed" '' "$(successes)"
 is "the victim answers" yes "$(works meet)"
 
 # Without the filter, all claims succeed.
-lab stop $L 1; on 1 nft delete table bridge "skiff-$(host_id 1)-policy" || broken
+lab stop $L 1; SKIFF_DISABLE_NETWORK_POLICY=true lab start $L 1
+within 60 'k get pod victim && ! on 1 nft list tables | grep bridge' || broken "the filter stays"
 within 20 '[ "$(successes)" = "mac mac-to-the-bridge arp advertisement solicitation" ]' || broken "without the filter, only these succeed: $(successes)"
 tally
