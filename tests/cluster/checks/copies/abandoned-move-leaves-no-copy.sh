@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # A move that is deleted while its pod stops gives the volume back with every write, and erases its copy. If the claim is
-# deleted instead, no directory stays on either node. A backup waits for a claim that has no volume yet.
+# deleted instead, only its data for `undelete` stays. A backup waits for a claim that has no volume yet.
 . "$CHECKS/lib.sh"
 . "$CHECKS/backups/backups.bash"
 site 2
-files_on() { find $D/$1/storage -name log 2>/dev/null | wc -l; }
+files_on() { find $D/$1/storage -name log -not -path '*/.deleted-*' 2>/dev/null | wc -l; }
 # The writer ignores the signal to stop, so its grace period keeps the move in this phase.
 begin_move() {
   request VolumeMove $1 'claimName: db, nodeName: n2'

@@ -51,4 +51,4 @@ chart() {   # chart NAME VALUES [FIELDS OF THE SPEC]
 }
 revisions() { k get secrets -l "owner=helm,name=$1,status=$2" -o name | wc -l; }   # revisions NAME STATUS
 serves_on() { [ "$(field service/$1 '.spec.ports[0].port')" = $2 ] && [ "$(field job/helm-install-$1 .status.succeeded -n kube-system)" = 1 ]; }
-kept() { [ -n "$(find $D/1 -name page-one -not -path '*/pods/*' 2>/dev/null)" ]; }
+kept() { [ -n "$(find $D/1 -name page-one -not -path '*/pods/*' -not -path '*/.deleted-*' 2>/dev/null)" ]; }

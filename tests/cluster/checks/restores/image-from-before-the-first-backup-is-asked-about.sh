@@ -21,7 +21,7 @@ is "failures" 1 "$(grep -c ': failed: ' <<<"$said")"
 lab stop $L 2; lab start $L 2; await "the agent" 'k get --raw /api/v1/nodes/n2/proxy/healthz'
 is "a move" '.*skiff restore --step volumes.*status 1' "$(volume move young --to n2 2>&1; echo "status $?")"
 
-must restore --step volumes --kubeconfig $D/kc
+must restore --step volumes --keep-directories --kubeconfig $D/kc
 must volume move young --to n2
 is "the directory that the user has kept" monday "$(cat $(directory_of young)/note)"
 tally

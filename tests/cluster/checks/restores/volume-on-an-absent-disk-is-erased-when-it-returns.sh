@@ -5,6 +5,7 @@
 mkdir $D/disk $D/mnt; mount --bind $D/disk $D/mnt || broken "cannot mount"
 up 1 --default-local-storage-path $D/mnt
 filled db n1 secret; pv=$(volume_of db)
+must k annotate $pv volume.skiff.io/erase-immediately=true
 umount $D/mnt; must k delete pvc db
 await "the Event" "warnings reason=VolumeFailedDelete | grep 'mounted at $D/mnt'" 30
 is "the volume" succeeds "$(outcome k get $pv)"
