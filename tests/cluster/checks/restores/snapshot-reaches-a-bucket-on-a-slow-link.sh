@@ -5,7 +5,8 @@
 . "$CHECKS/backups/backups.bash"
 . "$here/bucket.bash"
 bucket; site 1 --disable-agent --snapshot-compress=false --s3-timeout $((10 * SLOWDOWN))
-for i in $(seq 10); do head -c 700K /dev/urandom >$D/value; must k create configmap large-$i --from-file $D/value; done
+# An encrypted snapshot is always compressed, and has to be larger than one part.
+for i in $(seq 13); do head -c 700K /dev/urandom >$D/value; must k create configmap large-$i --from-file $D/value; done
 save() { on 1 skiff snapshot save --kubeconfig $D/kc; }
 unfinished() { s3 list_multipart_uploads | jq '.Uploads | length'; }
 on 1 tc qdisc add dev eth0 root tbf rate ${RATE:-$((3000 / SLOWDOWN))kbit} burst 16k latency 400ms || broken "cannot slow the link"
