@@ -50,7 +50,7 @@ impl Authority {
         let issuer = Issuer::from_ca_cert_pem(&read(&config.client_ca)?, key)?;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(read(&config.server_ca)?.as_bytes())?)?;
-        Ok(Self { issuer, key: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, roots: Arc::new(roots) })
+        Ok(Self { issuer, key: skiff_security::keys::generate()?, roots: Arc::new(roots) })
     }
 
     pub fn client(&self, user: &str, group: Option<&str>) -> Result<TlsConnector> {

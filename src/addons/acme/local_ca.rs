@@ -38,7 +38,7 @@ pub enum LocalCaError {
 
 /// The Secret of a new CA.
 pub fn create(domains: &[String], now_secs: i64) -> Result<Tree, LocalCaError> {
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let key = skiff_security::keys::generate()?;
     let mut params = CertificateParams::default();
     // Browsers confuse CAs that have the same name.
     let id = crate::digest(key.public_key_raw());
@@ -79,7 +79,7 @@ pub fn issue(ca: &ObjectRef, names: &[String], now_secs: i64) -> Result<Identity
     }
     let issuer = Issuer::from_ca_cert_pem(&pem, KeyPair::from_pem(&key_pem)?)?;
 
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let key = skiff_security::keys::generate()?;
     let mut params = CertificateParams::new(names.to_vec())?;
     params.distinguished_name = named("skiff ingress");
     params.is_ca = IsCa::ExplicitNoCa;

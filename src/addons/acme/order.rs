@@ -9,7 +9,7 @@ use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, ExternalAccountKey,
     Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName};
 use tokio::sync::{Mutex, RwLock};
 
 use crate::dns::DnsError;
@@ -377,7 +377,7 @@ async fn failed_validation(order: &mut Order) -> Result<Option<OrderError>, Erro
 
 /// The request in DER, and its new key in PEM.
 fn signing_request(names: &[String]) -> Result<(Vec<u8>, String), rcgen::Error> {
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let key = skiff_security::keys::generate()?;
     let mut params = CertificateParams::new(names.to_vec())?;
     // A common name may have only 64 bytes, and servers reject that of rcgen.
     params.distinguished_name = DistinguishedName::new();

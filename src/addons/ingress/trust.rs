@@ -24,8 +24,7 @@ static SYSTEM_ROOTS: LazyLock<Result<Arc<Bundle>, String>> =
 
 static SELF_SIGNED: LazyLock<Result<Arc<DynamicCertificate>, String>> = LazyLock::new(|| {
     let make = || {
-        // rcgen's default is P-384, whose handshakes take several times as long.
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = skiff_security::keys::generate()?;
         let certificate = rcgen::CertificateParams::new(["default.ingress.invalid".to_owned()])?.self_signed(&key)?;
         Ok(Identity { certificate: certificate.pem(), key: key.serialize_pem() })
     };

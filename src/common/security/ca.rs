@@ -130,7 +130,7 @@ impl Authority {
     /// Issues a certificate with a new key.
     pub fn issue(&self, subject: &Subject, now_secs: i64) -> Result<Identity, SecurityError> {
         let make = || {
-            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+            let key = crate::keys::generate()?;
             let mut params = CertificateParams::new(subject.sans.clone())?;
             params.distinguished_name = subject.name();
             params.extended_key_usages = subject.usages();
@@ -281,7 +281,7 @@ pub fn is_due(ends_secs: i64, authority_ends_secs: i64, now_secs: i64) -> bool {
 
 /// Generates a private key in PEM.
 pub fn new_key() -> Result<String, SecurityError> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map(|key| key.serialize_pem()).map_err(making("a key"))
+    crate::keys::generate().map(|key| key.serialize_pem()).map_err(making("a key"))
 }
 
 /// Creates a PEM certificate signing request without a subject.
@@ -445,7 +445,7 @@ mod tests {
             let mut params = CertificateParams::new(server.sans.clone()).unwrap();
             params.distinguished_name = server.name();
             set_span(&mut params, NOW - 3600, until_secs);
-            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+            let key = crate::keys::generate().unwrap();
             std::fs::write(at("a.crt"), params.signed_by(&key, &authority.issuer).unwrap().pem()).unwrap();
             std::fs::write(at("a.key"), key.serialize_pem()).unwrap();
             std::fs::read_to_string(at("a.crt")).unwrap()

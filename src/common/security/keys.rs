@@ -23,6 +23,11 @@ pub enum KeyError {
     Unsupported,
 }
 
+/// Makes a key on P-256. rcgen's default is P-384, whose handshakes take several times as long.
+pub fn generate() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// The first private key in `pem`.
 pub(crate) fn private_key(pem: &str) -> Result<KeyPair, KeyError> {
     if pem.contains("ENCRYPTED PRIVATE KEY") || pem.contains(",ENCRYPTED") {

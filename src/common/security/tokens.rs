@@ -146,8 +146,7 @@ mod tests {
     const NOW: i64 = 1_800_000_000;
 
     fn key() -> TokenKey {
-        TokenKey::from_pem(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem())
-            .unwrap()
+        TokenKey::from_pem(&crate::keys::generate().unwrap().serialize_pem()).unwrap()
     }
 
     fn claims() -> Claims {

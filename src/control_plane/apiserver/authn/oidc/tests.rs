@@ -24,7 +24,7 @@ struct Signer {
 
 impl Signer {
     fn new(id: &str) -> Self {
-        Self { id: id.into(), pair: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap() }
+        Self { id: id.into(), pair: skiff_security::keys::generate().unwrap() }
     }
 
     fn jwk(&self) -> Tree {
