@@ -163,14 +163,14 @@ impl Setup {
             });
             let config = policy::Config {
                 node: self.node.name.clone(),
-                table: plan.policy_table.clone(),
+                table: plan.names.policy_table.clone(),
                 socket,
                 state_dir: plan.state_dir.clone(),
                 ingress,
                 problems: plan.problems.clone(),
             };
             let services = policy::NodeServices {
-                bridge: Some(plan.bridge.clone()),
+                bridge: Some(plan.names.bridge.clone()),
                 dns: policy::services::Dns {
                     ips: plan.own_dns_ips(),
                     cluster_cidrs: self.network.cluster_cidrs.clone(),
@@ -181,7 +181,7 @@ impl Setup {
             };
             policy::start(scope, self.policies, config, plan.nftables.clone(), services);
         } else {
-            policy::withdraw(scope, plan.policy_table.clone());
+            policy::withdraw(scope, plan.names.policy_table.clone());
         }
         scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure, shutdown.clone()), |state| {
             let (plan, scope, api, ips, failure, kubelet) = state;
@@ -305,10 +305,7 @@ struct NetworkPlan {
     dns_config: Arc<Cache>,
     namespaces: Arc<Cache>,
     children: Arc<Children>,
-    bridge: String,
-    table: String,
-    policy_table: String,
-    instance: Option<String>,
+    names: KernelNames,
     admitted: Vec<IpNet>,
     proxies_services: bool,
     node_port_addresses: Vec<proxy::model::NodePortAddress>,
@@ -322,7 +319,6 @@ struct NetworkPlan {
 impl NetworkPlan {
     fn of(setup: &Setup, problems: Problems, nftables: nft::monitor::Changes) -> Self {
         let instance = skiff_cri::paths::instance_id(&setup.data_dir);
-        let KernelNames { bridge, table, policy_table, .. } = KernelNames::of(instance.as_deref());
         let paths = Paths::of(&setup.data_dir);
         Self {
             network: setup.network.clone(),
@@ -330,10 +326,7 @@ impl NetworkPlan {
             dns_config: setup.config_maps.clone(),
             namespaces: setup.policies.cluster.clone(),
             children: setup.children.clone(),
-            bridge,
-            table,
-            policy_table,
-            instance: instance.clone(),
+            names: KernelNames::of(instance.as_deref()),
             admitted: setup.node.admitted_networks.clone(),
             proxies_services: setup.components.has(&KUBE_PROXY),
             node_port_addresses: setup.node.node_port_addresses.clone(),
@@ -362,8 +355,8 @@ impl NetworkPlan {
             Some(proxy::model::Node {
                 name: self.overlay.node.clone(),
                 ip: ips.iter().copied().find(|ip| is_alike(*ip)).unwrap_or(unspecified),
-                table: self.table.clone(),
-                bridge: (!self.has_external_cni()).then(|| self.bridge.clone()),
+                table: self.names.table.clone(),
+                bridge: (!self.has_external_cni()).then(|| self.names.bridge.clone()),
                 cluster_cidr,
                 service_cidr: *services,
                 cluster_dns: dns.ips.iter().copied().find(|ip| dns.is_own && is_alike(*ip)),
@@ -410,9 +403,9 @@ impl NetworkPlan {
             until_done(failure, || host::set_up_without_bridge(&self.dns, has_ipv6)).await;
             host::keep_forwarding(scope, has_ipv6, self.problems.clone());
             overlay::withdraw(&api, &self.overlay).await;
-            boundary::withdraw(&KernelNames::of(self.instance.as_deref()).boundary_table).await;
+            boundary::withdraw(&self.names.boundary_table).await;
             self.start_dns(scope, api.cache);
-            return cleanup::retire_bridge(&self.bridge).await;
+            return cleanup::retire_bridge(&self.names.bridge).await;
         }
 
         // A machine may have moved to another network since it has joined.
@@ -449,7 +442,7 @@ impl NetworkPlan {
     /// Returns when the node may forward packets.
     async fn close_boundary(&self, scope: &Scope, cache: Arc<Cache>) {
         let config = boundary::Config {
-            names: KernelNames::of(self.instance.as_deref()),
+            names: self.names.clone(),
             backend: self.network.backend,
             cluster_cidrs: self.network.cluster_cidrs.clone(),
             service_cidrs: self.network.service_cidrs.clone(),
@@ -475,7 +468,7 @@ impl NetworkPlan {
                 .await
         };
         let pods = until_done(failure, set_up).await;
-        tracing::info!(?pod_cidrs, bridge = self.bridge, mtu = pods.mtu(), "pod network is up");
+        tracing::info!(?pod_cidrs, bridge = self.names.bridge, mtu = pods.mtu(), "pod network is up");
         pods
     }
 
@@ -554,7 +547,7 @@ impl NetworkPlan {
             pod_cidrs: pod_cidrs.to_vec(),
             service_cidrs: self.network.service_cidrs.clone(),
             cluster_dns: self.dns.clone(),
-            bridge: self.bridge.clone(),
+            bridge: self.names.bridge.clone(),
             policy_socket: self.policy_socket(),
             state_dir: self.state_dir.clone(),
             cni_conf_dir: self.paths.cni_conf.clone(),

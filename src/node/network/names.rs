@@ -2,6 +2,7 @@
 
 use super::overlay::LinkNames;
 
+#[derive(Clone)]
 pub struct KernelNames {
     pub bridge: String,
     pub tunnels: LinkNames,
