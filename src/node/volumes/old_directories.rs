@@ -158,9 +158,7 @@ pub(crate) fn set_aside(state: &Path, path: &Path) -> io::Result<()> {
 
             // After a crash in between, the directory has no record and stays.
             VolumeDir::at(path)?.rename(name.as_ref())?;
-            // Or the new volume would be charged for the old files.
-            let plain = |record: &Record| PathBuf::from(record.directory.plain_path());
-            quota::rename(&plain(&record), &plain(&renamed), &Projects::in_dir(state)).map_err(io::Error::other)?;
+            move_quota(state, record.path(), renamed.path())?;
             write(state, &renamed)?;
             forget(state, &record)?;
         }
@@ -287,6 +285,12 @@ fn erase(state: &Path, record: &Record) -> io::Result<()> {
         provision::erase(state, path)?;
     }
     forget(state, record)
+}
+
+/// Otherwise a new volume at `from` would be charged for the files that have moved.
+fn move_quota(state: &Path, from: &Path, to: &Path) -> io::Result<()> {
+    let [from, to] = [from, to].map(|path| path.components().collect::<PathBuf>());
+    quota::rename(&from, &to, &Projects::in_dir(state)).map_err(io::Error::other)
 }
 
 fn identity_at(path: &Path) -> io::Result<Option<Identity>> {

@@ -10,10 +10,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    KEPT_SECONDS, Record, erase, erase_while, file_of, forget, identity_at, is_short, lock, read, records, write,
+    KEPT_SECONDS, Record, erase, erase_while, file_of, forget, identity_at, is_short, lock, move_quota, read, records,
+    write,
 };
 use crate::disk::size_of;
-use crate::quota::{self, Projects};
 use crate::volume_dir::{VolumeDir, id_of};
 use crate::{blocking, mount_points, mounts};
 use skiff_base::room;
@@ -97,8 +97,14 @@ pub(crate) async fn run(state: &Path) {
 }
 
 fn sweep(state: &Path) -> io::Result<()> {
+    let mut deleted = records(state)?;
+    deleted.retain(|record| record.deleted.is_some());
+    if deleted.is_empty() {
+        return Ok(());
+    }
+
     let mut result = Ok(());
-    for record in records(state)?.iter().filter(|it| it.deleted.is_some() && it.directory.seconds_left == 0) {
+    for record in deleted.iter().filter(|record| record.directory.seconds_left == 0) {
         let _alone = lock();
         // Meanwhile, a pod may have got it. Without its directory, its disk may be mounted later.
         if file_of(state, record.path()).exists() && record.is_present() {
@@ -109,11 +115,6 @@ fn sweep(state: &Path) -> io::Result<()> {
     let is_in_the_way =
         |it: &Record| it.deleted.is_some() && is_short(it.parent()) && !room::is_unpacking_on(it.parent());
     result.and(erase_while(state, is_in_the_way))
-}
-
-fn move_quota(state: &Path, from: &Path, to: &Path) -> io::Result<()> {
-    let [from, to] = [from, to].map(|path| path.components().collect::<std::path::PathBuf>());
-    quota::rename(&from, &to, &Projects::in_dir(state)).map_err(io::Error::other)
 }
 
 #[cfg(test)]
