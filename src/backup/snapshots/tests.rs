@@ -244,6 +244,21 @@ async fn the_directory_of_volume_backups_gets_the_snapshots_with_their_retention
 }
 
 #[tokio::test]
+async fn the_destination_keeps_a_snapshot_for_each_day_that_has_volume_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (backup, clock) = backup(dir.path(), 1, 1 << 30).await;
+    backup.copy_beside(site.server());
+    backup.keep_as_long_as(repositories::Retention { daily: 2, ..Default::default() });
+    for _ in 0..6 {
+        backup.take_scheduled().await;
+        clock.advance(std::time::Duration::from_hours(12));
+    }
+    assert_eq!(there(&backup), ["tick-n-216007"]);
+    assert_eq!(stems(site.dir.path()), ["tick-n-129607", "tick-n-216007"]);
+}
+
+#[tokio::test]
 async fn the_size_limit_spares_the_destination_whose_snapshots_still_expire_by_count() {
     let dir = tempfile::tempdir().unwrap();
     let site = repositories::tests::Site::new();

@@ -160,3 +160,19 @@ fn a_release_that_another_chart_declares_is_not_uninstalled() {
         assert_eq!(plan.steps.iter().any(|step| matches!(step, Step::Create { .. })), uninstalls, "{target}");
     }
 }
+
+#[test]
+fn a_chart_runs_only_where_nobody_else_can_take_its_job_over() {
+    let verdict = |verb: &str, resource: &str, release: &str| {
+        let chart = object(&CHART, "web", json!({}));
+        let role = object(&ROLE, "r", json!({"rules": [{"verbs": [verb], "resources": [resource]}]}));
+        let annotations = json!({"meta.helm.sh/release-name": release});
+        let binding = json!({"metadata": {"annotations": annotations}, "roleRef": {"kind": "Role", "name": "r"}});
+        let snap = Snapshot::of([chart.clone(), role, object(&ROLE_BINDING, "b", binding)], Timestamp::UNIX_EPOCH);
+        tenants::objection(&snap, &Chart::read(&snap, &chart)).is_none()
+    };
+
+    assert!(verdict("get", "pods", "") && verdict("update", "leases", "") && verdict("create", "pods", "web"));
+    assert!(!verdict("create", "pods/exec", "") && !verdict("*", "*", "") && !verdict("create", "pods", "other"));
+    assert!(!verdict("patch", "rolebindings", "web"));
+}
