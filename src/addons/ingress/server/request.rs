@@ -22,7 +22,7 @@ use super::middlewares::{self, Interruption, error_pages};
 use super::report::RequestRecord;
 use super::routing::{self, Outcome};
 use super::unserved::Answer;
-use super::{Server, auth, headers};
+use super::{HEAD_BYTES_MAX, Server, auth, headers};
 use skiff_transport::listener::rarely;
 
 /// Requests with a larger body, or one of unknown size, are not mirrored.
@@ -42,7 +42,11 @@ pub async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> 
     let version = head.version;
     let is_grpc = head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     if record.in_flight.is_none() {
-        return Ok(refuse(record, is_grpc));
+        record.connection.server.reporter.too_many(record.connection.peer);
+        return Ok(refuse(record, StatusCode::SERVICE_UNAVAILABLE, is_grpc));
+    }
+    if is_too_large(&head) {
+        return Ok(refuse(record, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, is_grpc));
     }
 
     let mut routed = match routing::route(&mut head, &mut record, &mut effects) {
@@ -110,11 +114,17 @@ pub async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> 
     Ok(response.map(|content| ResponseBody { content, gzip, record }))
 }
 
+/// hyper applies the limit only to an incomplete head, and one read can bring much more than the limit.
+fn is_too_large(head: &http::request::Parts) -> bool {
+    let target_bytes = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    let header_bytes: usize = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    target_bytes + header_bytes > HEAD_BYTES_MAX
+}
+
 /// Without a body, which a client that reads nothing would keep in memory.
-fn refuse(mut record: RequestRecord, is_grpc: bool) -> Response<ResponseBody> {
-    record.connection.server.reporter.too_many(record.connection.peer);
-    record.status = Some(StatusCode::SERVICE_UNAVAILABLE);
-    let response = own_response(StatusCode::SERVICE_UNAVAILABLE, Bytes::new(), is_grpc);
+fn refuse(mut record: RequestRecord, status: StatusCode, is_grpc: bool) -> Response<ResponseBody> {
+    record.status = Some(status);
+    let response = own_response(status, Bytes::new(), is_grpc);
     response.map(|_| ResponseBody { content: Either::Left(Full::default()), gzip: None, record })
 }
 

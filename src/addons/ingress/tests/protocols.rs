@@ -190,6 +190,8 @@ async fn ambiguous_and_oversized_requests_do_not_reach_backends() {
         ("web/|Host: other", "400 Bad"),
         ("user@web/", "400 Bad"),
         (&format!("web/{}", "|X: y".repeat(101)), "431 Request"),
+        (&format!("web/|X: {}", "x".repeat(63 << 10)), "<a>"),
+        (&format!("web/|X: {}", "x".repeat(64 << 10)), "431 Request"),
     ];
     proxy.check(&cases).await;
     let both = request("POST web/|Content-Length: 3|Transfer-Encoding: chunked").replace("close", "keep-alive");
