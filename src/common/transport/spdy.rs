@@ -1,7 +1,7 @@
-//! A minimal SPDY/3.1 client for the runtime's streaming server.
+//! As much of SPDY/3.1 as exec, attach and port-forward need.
 //!
-//! It opens streams, sends and receives data. Header blocks are sent as uncompressed deflate blocks. Received header
-//! blocks only confirm streams and are ignored. Neither side uses flow control.
+//! It opens and accepts streams, sends and receives data. Header blocks are sent as uncompressed deflate blocks. Received
+//! header blocks are ignored. Neither side uses flow control.
 
 use std::io;
 
@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const VERSION: u16 = 0x8003;
 const SYN_STREAM: u16 = 1;
+const SYN_REPLY: u16 = 2;
 const RST_STREAM: u16 = 3;
 const PING: u16 = 6;
 const GO_AWAY: u16 = 7;
@@ -22,6 +23,10 @@ const FRAME_BYTES_MAX: usize = 1 << 24;
 /// A received frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
+    /// The peer waits for [`Writer::reply`].
+    Open {
+        stream: u32,
+    },
     Data {
         stream: u32,
         data: Bytes,
@@ -62,6 +67,15 @@ impl Writer {
         frame.put_u32(0); // no associated stream
         frame.put_u16(0); // highest priority, no slot
         frame.put_slice(&compressed);
+        frame.freeze()
+    }
+
+    /// Accepts a stream that the peer has opened.
+    pub fn reply(&mut self, stream: u32) -> Bytes {
+        let no_headers = self.stored(&0_u32.to_be_bytes());
+        let mut frame = control(SYN_REPLY, 4 + no_headers.len());
+        frame.put_u32(stream);
+        frame.put_slice(&no_headers);
         frame.freeze()
     }
 
@@ -126,6 +140,7 @@ pub fn read_raw(buffer: &mut BytesMut) -> io::Result<Option<(Bytes, Frame)>> {
         return Ok(Some((raw, Frame::Data { stream: word, data: body, is_last: flags & FLAG_FIN != 0 })));
     }
     let frame = match (word & 0xffff) as u16 {
+        SYN_STREAM if body.len() >= 4 => Frame::Open { stream: (&body[..]).get_u32() & 0x7fff_ffff },
         RST_STREAM if body.len() >= 4 => Frame::Reset { stream: (&body[..]).get_u32() & 0x7fff_ffff },
         PING => Frame::Ping { raw: raw.clone() },
         GO_AWAY => Frame::GoAway,

@@ -66,6 +66,11 @@ impl Context {
         Timestamp::from_nanos(self.clock.wall_nanos())
     }
 
+    /// Whether the runtime also has containerd's own API.
+    pub(crate) fn has_containerd(&self) -> bool {
+        self.runtime_name == "containerd"
+    }
+
     /// Node fields for the downward API of a pod with these IPs.
     pub(crate) fn on_node(&self, pod_ips: &[String]) -> OnNode {
         OnNode { pod_ips: pod_ips.to_vec(), host_ips: self.config.node_ips(), allocatable: self.allocatable.clone() }

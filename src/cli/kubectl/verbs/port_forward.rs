@@ -145,7 +145,7 @@ async fn forward(api: &Api, pod: &Item, mut local: TcpStream, port: u16) -> Resu
                     Frame::Reset { .. } => ended += 1,
                     Frame::Other if replies == 1 => is_accepted.notify_one(),
                     Frame::Other => replies += 1,
-                    Frame::Ping { .. } => (),
+                    Frame::Open { .. } | Frame::Ping { .. } => (),
                 }
             }
         }

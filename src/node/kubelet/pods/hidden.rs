@@ -120,7 +120,7 @@ pub(super) async fn stop(ctx: &Context, pod: &NodePod, instance: &Instance, grac
 
     tracing::warn!(pod = %pod.display(), id, "stopping a container that the runtime has lost; check for a full disk");
     let _thawed = ctx.cgroups.as_ref().map(|cgroups| cgroups.freezer().stopping(pod.uid()));
-    if is_containerd(ctx)
+    if ctx.has_containerd()
         && let Err(error) = containers::stop(ctx.cri.channel(), id, grace).await
     {
         tracing::warn!(pod = %pod.display(), id, error = error.message(), "cannot stop a container through its shim");
@@ -134,7 +134,7 @@ pub(super) async fn stop(ctx: &Context, pod: &NodePod, instance: &Instance, grac
 /// Removes a container that has ended, whether the runtime lists it or not.
 pub(super) async fn remove_container(ctx: &Context, pod: &NodePod, id: &str) -> CriResult<()> {
     started::forget(&ctx.paths, pod, id);
-    if is_containerd(ctx) && ctx.cri.container(id).await?.is_none() {
+    if ctx.has_containerd() && ctx.cri.container(id).await?.is_none() {
         return Ok(containers::remove(ctx.cri.channel(), id).await?);
     }
     ctx.cri.remove_container(id).await
@@ -145,12 +145,8 @@ async fn is_listed_now(ctx: &Context, id: &str) -> CriResult<bool> {
     Ok(ctx.cri.container(id).await?.is_some())
 }
 
-fn is_containerd(ctx: &Context) -> bool {
-    ctx.runtime_name == "containerd"
-}
-
 async fn list(ctx: &Context, labels: &StringMap) -> CriResult<Vec<Record>> {
-    if !is_containerd(ctx) {
+    if !ctx.has_containerd() {
         return Ok(Vec::new());
     }
     match containers::list(ctx.cri.channel(), labels).await {

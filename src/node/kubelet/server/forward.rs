@@ -38,7 +38,7 @@ where
 }
 
 /// Each frame with its bytes.
-fn frames(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Result<(Bytes, Frame)>> {
+pub(super) fn frames(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Result<(Bytes, Frame)>> {
     stream::try_unfold((from, BytesMut::new()), |(mut from, mut buffer)| async move {
         loop {
             if let Some(frame) = spdy::read_raw(&mut buffer)? {

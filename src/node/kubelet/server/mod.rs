@@ -7,6 +7,7 @@ mod answer;
 mod cadvisor;
 mod configuration;
 mod credential;
+mod exec;
 mod forward;
 mod images;
 mod local_volumes;
@@ -57,6 +58,7 @@ use skiff_cri::logs::read::{self, Options};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::{Timestamp, Tree, TreePath};
 use skiff_pod::spec::NodePod;
+use skiff_runtime::containerd::exec::Command;
 use skiff_transport::listener::{self, Budget, Class};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -232,6 +234,13 @@ impl Server {
                 let wanted = wanted(&query);
                 let stderr = wanted.stderr && !wanted.tty;
                 let command = query.all("command");
+                let may_lose_input = wanted.stdin && !wanted.tty && self.ctx.has_containerd();
+                if may_lose_input && streams::has_current_protocol(request.headers()) {
+                    let own = Command::prepare(cri.channel(), &self.ctx.paths.run, &id, &command).await;
+                    if let Some(own) = own.map_err(|error| Failure::internal(error.to_string()))? {
+                        return streams::exec_with_input(&self.scope, credential.clone(), request, own, wanted);
+                    }
+                }
                 let url =
                     cri.exec(&id, command, wanted.tty, wanted.stdin, wanted.stdout, stderr).await.map_err(internal)?;
                 streams::exec(&self.scope, credential.clone(), request, &url, wanted).await

@@ -10,6 +10,7 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
@@ -18,6 +19,7 @@ use super::credential::Credential;
 use super::forward;
 use super::websocket::{self, Wanted};
 use skiff_base::service::Scope;
+use skiff_runtime::containerd::exec::Command;
 use skiff_transport::http1;
 use skiff_transport::resolver;
 use skiff_transport::websocket as handshake;
@@ -44,18 +46,64 @@ pub async fn exec(
     match chosen(request.headers(), &websocket::PROTOCOLS) {
         Some(protocol) => {
             let (runtime, _) = upgrade(scope, url, spdy_headers(RUNTIME_PROTOCOL)).await?;
-            let (client, answer) = accept_websocket(request, protocol)?;
-            spawn(scope, "exec stream", credential, async move {
-                let Ok(client) = client.await else { return };
-                let client = server_side(client).await;
-                if let Err(error) = websocket::translate(client, TokioIo::new(runtime), wanted).await {
-                    tracing::debug!(%error, "a stream ended");
-                }
-            });
-            Ok(answer)
+            translate(scope, credential, request, protocol, TokioIo::new(runtime), wanted)
         }
         None => join(scope, credential, request, url, Streams::Any).await,
     }
+}
+
+/// Returns whether [`exec_with_input`] speaks one of the client's protocols.
+pub fn has_current_protocol(headers: &HeaderMap) -> bool {
+    if handshake::is_upgrade(headers) {
+        return chosen(headers, &websocket::PROTOCOLS).is_some();
+    }
+    let lists = headers.get_all(STREAM_PROTOCOL).into_iter().filter_map(|value| value.to_str().ok());
+    headers.contains_key(UPGRADE) && lists.flat_map(|list| list.split(',')).any(|it| it.trim() == RUNTIME_PROTOCOL)
+}
+
+/// Runs `command` without the runtime's streaming server.
+pub fn exec_with_input(
+    scope: &Scope,
+    credential: Arc<Credential>,
+    mut request: Request<Incoming>,
+    command: Command,
+    wanted: Wanted,
+) -> Result<Answer, Failure> {
+    let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
+    // It outlives the client's connection and credential, to collect the command.
+    #[expect(clippy::disallowed_methods, reason = "one command")]
+    scope.spawn("exec", super::exec::serve(far, command, wanted));
+
+    if let Some(protocol) = chosen(request.headers(), &websocket::PROTOCOLS) {
+        return translate(scope, credential, request, protocol, near, wanted);
+    }
+    let client = hyper::upgrade::on(&mut request);
+    spawn(scope, "exec stream", credential, async move {
+        let Ok(client) = client.await else { return };
+        let _ = skiff_transport::relay::bytes(TokioIo::new(client), near).await;
+    });
+    let mut answer = empty(StatusCode::SWITCHING_PROTOCOLS);
+    *answer.headers_mut() = spdy_headers(RUNTIME_PROTOCOL);
+    Ok(answer)
+}
+
+/// Connects a WebSocket client with a `runtime` that speaks SPDY.
+fn translate(
+    scope: &Scope,
+    credential: Arc<Credential>,
+    request: Request<Incoming>,
+    protocol: &'static str,
+    runtime: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    wanted: Wanted,
+) -> Result<Answer, Failure> {
+    let (client, answer) = accept_websocket(request, protocol)?;
+    spawn(scope, "exec stream", credential, async move {
+        let Ok(client) = client.await else { return };
+        if let Err(error) = websocket::translate(server_side(client).await, runtime, wanted).await {
+            tracing::debug!(%error, "a stream ended");
+        }
+    });
+    Ok(answer)
 }
 
 /// Proxies a port-forward to the streaming `url`.

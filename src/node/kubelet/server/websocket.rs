@@ -48,10 +48,14 @@ impl Wanted {
         [self.stdin, self.stdout, self.stderr && !self.tty, true, self.tty][channel]
     }
 
-    /// Stream IDs are odd and increase; the error stream is opened first.
+    /// The channels, in the order in which client-go opens their streams: the error stream is first.
+    pub fn channels(self) -> impl Iterator<Item = usize> {
+        [3, 0, 1, 2, 4].into_iter().filter(move |channel| self.has(*channel))
+    }
+
+    /// Stream IDs are odd and increase.
     fn streams(self) -> Vec<(usize, u32)> {
-        let order = [3, 0, 1, 2, 4].into_iter().filter(|channel| self.has(*channel));
-        order.zip((1..).step_by(2)).collect()
+        self.channels().zip((1..).step_by(2)).collect()
     }
 }
 
@@ -143,7 +147,7 @@ impl<R: AsyncRead + Unpin> Output<'_, R> {
             }
             Frame::Reset { stream } => self.open.retain(|id| *id != stream),
             Frame::Ping { raw } => _ = self.pongs.try_send(raw),
-            Frame::GoAway | Frame::Other => (),
+            Frame::Open { .. } | Frame::GoAway | Frame::Other => (),
         }
         None
     }

@@ -12,6 +12,7 @@ mod drop_ins;
 mod duplicates;
 mod environment;
 pub mod events;
+pub mod exec;
 pub mod image;
 mod log;
 pub(crate) mod oci;
