@@ -121,7 +121,7 @@ impl Api {
             body,
             user_agent: context.header(header::USER_AGENT).into(),
         };
-        if let Some(whole) = Whole::of(context).filter(|_| verb == Verb::List)
+        if let Some(whole) = Whole::of(context)?.filter(|_| verb == Verb::List)
             && let Reply::List(list) = Box::pin(self.run_decided(call.clone())).await?.reply
         {
             return Ok(whole.list(context, &list));

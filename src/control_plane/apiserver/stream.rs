@@ -40,7 +40,7 @@ pub fn watch(api: &Arc<Api>, mut context: RequestContext, resource: Arc<Resource
             other => format!("{other},metadata.name={}", target.name),
         };
     }
-    let for_node = Whole::of(&context);
+    let for_node = Whole::of(&context)?;
     if for_node.is_some() {
         options.allow_watch_bookmarks = false;
         // The cluster was restored, or this server lags: only a list can tell what the node has missed.

@@ -14,6 +14,8 @@ use skiff_object::node_sync::{DIGEST, Delta, SINCE, SYNC, Synced, differs_for_ot
 use skiff_object::tree::json;
 use skiff_object::{Event, List, ObjectRef, Revision, Status};
 
+const PROXY_USER: &str = "system:kube-proxy";
+
 /// Returns the JSON of the object's name, its revision and the annotation `name`.
 pub fn with_only_annotation(object: &ObjectRef, name: &str) -> Vec<u8> {
     let mut brief =
@@ -34,16 +36,28 @@ pub enum Whole {
 
 impl Whole {
     /// `None` unless the request asks for the protocol.
-    pub fn of(context: &RequestContext) -> Option<Self> {
-        context.line.param(SYNC.0).filter(|version| *version == SYNC.1)?;
-        let resource = context.line.target.as_ref()?.group_resource();
+    ///
+    /// Every agent may read all pods as kube-proxy, to enforce NetworkPolicies. A whole pod may have passwords in its
+    /// variables, so that user gets pods only reduced.
+    pub fn of(context: &RequestContext) -> Result<Option<Self>, Status> {
+        let Some(target) = &context.line.target else { return Ok(None) };
+        let is_proxy = context.user.name == PROXY_USER;
+        if context.line.param(SYNC.0) != Some(SYNC.1) {
+            if is_proxy && POD.is(target.group_resource().as_str()) {
+                let why = "a node may read only the labels, addresses and ports of other nodes' pods";
+                return Err(Status::forbidden(&target.group_resource(), &target.name, why));
+            }
+            return Ok(None);
+        }
+
+        let resource = target.group_resource();
         let selects_by_field = context.line.param("fieldSelector").is_some_and(|it| it.starts_with("spec.nodeName="));
-        Some(match (resource.as_str(), context.user.name.strip_prefix("system:node:")) {
+        Ok(Some(match (resource.as_str(), context.user.name.strip_prefix("system:node:")) {
             (resource, _) if SECRET.is(resource) || CONFIG_MAP.is(resource) => Self::All,
-            (resource, _) if POD.is(resource) && selects_by_field => Self::All,
+            (resource, _) if POD.is(resource) && selects_by_field && !is_proxy => Self::All,
             (resource, Some(node)) if NODE.is(resource) => Self::Named(node.to_owned()),
             _ => Self::Nothing,
-        })
+        }))
     }
 
     fn includes(&self, object: &ObjectRef) -> bool {
