@@ -46,10 +46,17 @@ static NO_OFFLINE_KEY: Fault = Fault::warning(
     "See the agent's log, correct the key and restart the agent.",
 );
 
+static KEEPS_SERVER_TOKEN: Fault = Fault::warning(
+    "AgentKeepsServerToken",
+    "whoever steals this agent owns the cluster, because skiff cannot remove the server token from its settings",
+    "Remove the token, which an agent needs only to join, and restart the agent.",
+);
+
 /// Runs until SIGTERM or SIGINT.
 pub async fn run(config: AgentConfig) -> Result<()> {
     telemetry::start(&config.log);
     super::data_dir::prepare(&config.data_dir, "agent")?;
+    skiff_config::secrets::close_to_others(&config.secret_files);
     let config = Arc::new(config);
     let root = Scope::root("skiff");
     super::full_disk::manage_reserve(&root, &config.data_dir);
@@ -94,12 +101,13 @@ async fn leave_when_expelled(
 
 /// Whoever steals the machine would own the cluster and its backups. The node's certificate is enough from now on.
 fn forget_server_token(token: &str) {
+    tracing::info!("this agent has joined with the server token, and no longer needs that token");
     match skiff_host::server_token::forget(token) {
-        Ok(true) => tracing::info!("removed the server token from the settings of this agent, which has joined"),
-        Ok(false) => {
-            tracing::info!("this agent has joined and needs no token: remove the server token from its settings")
+        Ok(kept) => kept.iter().for_each(|file| KEEPS_SERVER_TOKEN.raise(&file.to_string_lossy(), "")),
+        Err(error) => {
+            tracing::warn!("cannot remove the server token from the settings of this agent: {error:#}");
+            KEEPS_SERVER_TOKEN.raise("", "see the agent's log");
         }
-        Err(error) => tracing::warn!("cannot remove the server token from the settings of this agent: {error:#}"),
     }
 }
 

@@ -49,6 +49,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
 
 async fn start(root: &Scope, mut config: ServerConfig) -> Result<Store> {
     super::data_dir::prepare(&config.data_dir, "server")?;
+    skiff_config::secrets::close_to_others(&config.secret_files);
     let listener = server::bind(&config)?;
     super::full_disk::manage_reserve(root, &config.data_dir);
     skiff_config::addresses::remember(root, &config.node, &config.data_dir.join("server"));

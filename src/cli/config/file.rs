@@ -41,8 +41,14 @@ pub(crate) struct Files {
 pub(crate) struct Origin {
     pub flag: String,
     pub value: String,
-    /// `PATH: line N`
-    pub place: String,
+    pub file: PathBuf,
+    pub line: usize,
+}
+
+impl Origin {
+    pub fn place(&self) -> String {
+        format!("{}: line {}", self.file.display(), self.line)
+    }
 }
 
 /// Reads the file and its drop-in directory. It is an error if neither exists and the file was named explicitly.
@@ -112,13 +118,28 @@ impl Files {
                     _ => continue,
                 };
                 self.settings.entry(key.to_owned()).or_default().push(value.clone());
-                let place = format!("{}: line {}", path.display(), item.line);
-                self.origins.extend(is_known.then(|| Origin { flag: key.to_owned(), value, place }));
+                let origin = Origin { flag: key.to_owned(), value, file: path.to_owned(), line: item.line };
+                self.origins.extend(is_known.then_some(origin));
             }
         }
         self.warnings.extend(problems.iter().map(|problem| format!("{}: {problem}", path.display())));
         Ok(())
     }
+}
+
+/// Returns the text of a file without the lines that have `secret`, unless that would change more than the token.
+pub fn without_secret(text: &str, secret: &str) -> Option<String> {
+    let cli = Cli::command();
+    let flags = Vec::from_iter(cli.find_subcommand("agent")?.get_arguments());
+    let other_settings = |text: &str| {
+        let mut files = Files::default();
+        files.add(&flags, Path::new(""), text).ok()?;
+        files.settings.retain(|key, _| !["token", "cluster-secret"].contains(&key.as_str()));
+        Some(files.settings)
+    };
+
+    let edited: String = text.split_inclusive('\n').filter(|line| !line.contains(secret)).collect();
+    (other_settings(&edited)? == other_settings(text)?).then_some(edited)
 }
 
 /// Puts the file and line before an error that names a flag which a file has set.
@@ -135,13 +156,13 @@ pub(crate) fn locate(error: anyhow::Error, origins: &[Origin]) -> anyhow::Error 
         let of_flag = || origins.iter().filter(|origin| origin.flag == flag);
         let is_quoted = |item: &str| message.contains(&format!("'{}'", item.trim()));
         if let Some(origin) = of_flag().find(|origin| origin.value.split(',').any(is_quoted)).or(of_flag().next()) {
-            return anyhow!("{}: {message}", origin.place);
+            return anyhow!("{}: {message}", origin.place());
         }
     }
     error
 }
 
-fn drop_ins(file: &Path) -> Result<Vec<PathBuf>> {
+pub fn drop_ins(file: &Path) -> Result<Vec<PathBuf>> {
     let folder = PathBuf::from(format!("{}.d", file.display()));
     let entries = match fs::read_dir(&folder) {
         Ok(entries) => entries,
@@ -172,4 +193,20 @@ fn scalar(node: &Node) -> Result<String, Problem> {
         (Value::Literal(_), None) => text.to_ascii_lowercase(),
         _ => text.to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_leaves_a_file_only_if_the_other_settings_stay() {
+        let without = |text| without_secret(text, "sesame");
+        assert_eq!(without("# mine\r\ntoken: 'sesame' # x\r\nselinux: on").as_deref(), Some("# mine\r\nselinux: on"));
+        assert_eq!(without("t:\n  sesame\n#token: sesame\n").as_deref(), Some("t:\n"));
+        assert_eq!(without("token: sesame").as_deref(), Some(""));
+
+        assert_eq!(without("{token: sesame, server: 'https://hub:6443'}"), None);
+        assert_eq!(without("token: sesame\nserver: https://sesame:6443\n"), None);
+    }
 }

@@ -88,6 +88,7 @@ pub struct Locations {
     pub kubeconfig: PathBuf,
     /// Set if it is not the default.
     pub config_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     pub has_node: bool,
     /// With `--flannel-backend none`, no node is Ready before somebody installs a CNI plugin.
     pub needs_cni_plugin: bool,
@@ -109,6 +110,7 @@ impl Locations {
         let data_dir = given("data-dir", 'd', "SKIFF_DATA_DIR").or(in_files("data-dir")).unwrap_or(DATA_DIR);
         ensure!(Path::new(data_dir).is_absolute(), "the data directory must be an absolute path, not '{data_dir}'");
         let kubeconfig = given("write-kubeconfig", 'o', "SKIFF_WRITE_KUBECONFIG").or(in_files("write-kubeconfig"));
+        let token_file = given("token-file", NO_SHORT_FLAG, "SKIFF_TOKEN_FILE").or(in_files("token-file"));
         let backend = given("flannel-backend", NO_SHORT_FLAG, "SKIFF_FLANNEL_BACKEND").or(in_files("flannel-backend"));
 
         let is_on = |name: &str, variable: &str| {
@@ -126,6 +128,7 @@ impl Locations {
             // Spelled as the server does, since the names of a node contain a digest of it.
             data_dir: std::path::absolute(data_dir)?,
             config_file,
+            token_file: token_file.map(PathBuf::from),
             has_node: !is_on("disable-agent", "SKIFF_DISABLE_AGENT") && !is_on("witness", "SKIFF_WITNESS"),
             needs_cni_plugin: backend == Some(Backend::None.name()),
         })
@@ -137,6 +140,7 @@ impl Locations {
             kubeconfig: default_kubeconfig(&data_dir),
             data_dir,
             config_file: None,
+            token_file: None,
             has_node: true,
             needs_cni_plugin: false,
         }

@@ -95,6 +95,8 @@ pub struct ServerConfig {
     pub log: LogSettings,
     /// The settings that are not defaults, without secrets.
     pub given: Vec<String>,
+    /// The files that have its secret settings.
+    pub secret_files: Vec<PathBuf>,
     pub bind_address: IpAddr,
     pub advertise_address: IpAddr,
     /// `--advertise-address` is set.
@@ -168,6 +170,8 @@ pub struct AgentConfig {
     pub log: LogSettings,
     /// The settings that are not defaults, without secrets.
     pub given: Vec<String>,
+    /// The files that have its secret settings.
+    pub secret_files: Vec<PathBuf>,
     pub server: ServerUrl,
     pub token: Option<SecretText>,
     pub node: NodeConfig,
@@ -329,7 +333,9 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
         );
     }
     let scheduler = scheduler::read(&flags.components, &mut warnings)?.into();
+    let named = [&flags.cluster.token_file, &flags.cluster.agent_token_file, &flags.backup.s3.s3_secret_key_file];
     load_balancer::check(ServerConfig {
+        secret_files: secrets::files(&flags.common.config, &named)?,
         limits,
         log: log(flags.common, warnings),
         given,
@@ -462,6 +468,7 @@ fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Re
         token => token?,
     };
     Ok(AgentConfig {
+        secret_files: secrets::files(&flags.common.config, &[&flags.join.token_file])?,
         data_dir,
         log: log(flags.common, warnings),
         given,

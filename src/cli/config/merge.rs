@@ -90,9 +90,9 @@ fn translate_origins(command: &Command, origins: Vec<file::Origin>) -> Result<Ve
             continue;
         };
         let translation =
-            flag.translate(&origin.value, command).map_err(|error| anyhow!("{}: {error}", origin.place))?;
+            flag.translate(&origin.value, command).map_err(|error| anyhow!("{}: {error}", origin.place()))?;
         if let Translation::Set(flag, value) = translation {
-            translated.push(file::Origin { flag, value, place: origin.place });
+            translated.push(file::Origin { flag, value, ..origin });
         }
     }
     Ok(translated)

@@ -2,14 +2,20 @@
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
 use clap::{Arg, CommandFactory};
 
 use super::commands::Cli;
 use super::values::SecretText;
-use super::{ServerConfig, k3s};
+use super::{ServerConfig, file, k3s};
 use skiff_security::join::JoinToken;
+
+/// The rights of those who are neither a file's owner nor in its group.
+const OTHERS: u32 = 0o007;
 
 /// The values of secret flags, by the variable that can take a flag's place.
 pub type Secrets = BTreeMap<String, Vec<String>>;
@@ -18,13 +24,44 @@ pub(crate) fn is_secret(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<SecretText>()
 }
 
+fn secret_flags(cli: &clap::Command) -> Vec<&Arg> {
+    let roles = ["server", "agent"].into_iter().filter_map(|role| cli.find_subcommand(role));
+    roles.flat_map(clap::Command::get_arguments).filter(|arg| is_secret(arg)).collect()
+}
+
+/// Returns the configuration files that set a secret flag, and the files that flags name for one.
+pub(crate) fn files(config: &Path, named: &[&Option<PathBuf>]) -> Result<Vec<PathBuf>> {
+    let cli = Cli::command();
+    let flags = secret_flags(&cli);
+    let origins = file::Files::read(&cli, config, false)?.origins.into_iter();
+    let secret =
+        origins.filter(|origin| flags.iter().any(|flag| value_in(&format!("--{}", origin.flag), flag).is_some()));
+    Ok(secret.map(|origin| origin.file).chain(named.iter().copied().flatten().cloned()).collect())
+}
+
+/// An editor creates a file that everybody can read. Its owner and its group keep their rights.
+pub fn close_to_others(files: &[PathBuf]) {
+    for path in files {
+        let Ok(metadata) = fs::metadata(path) else { continue };
+        let mode = metadata.permissions().mode();
+        if !metadata.is_file() || mode & OTHERS == 0 {
+            continue;
+        }
+        match fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS)) {
+            Ok(()) => tracing::info!(file = %path.display(), "closed a file with a secret to other users"),
+            Err(error) => {
+                tracing::warn!(%error, file = %path.display(), "every user can read this file, which has a secret")
+            }
+        }
+    }
+}
+
 /// Takes the secret flags out of the `arguments` of a server or an agent, also under the names of k3s.
 ///
 /// A flag without a value stays, for the check to refuse it.
 pub fn take_from(arguments: &mut Vec<String>) -> Secrets {
     let cli = Cli::command();
-    let roles = ["server", "agent"].into_iter().filter_map(|role| cli.find_subcommand(role));
-    let flags: Vec<&Arg> = roles.flat_map(clap::Command::get_arguments).filter(|arg| is_secret(arg)).collect();
+    let flags = secret_flags(&cli);
 
     let mut secrets = Secrets::new();
     let mut given = std::mem::take(arguments).into_iter().peekable();

@@ -1,32 +1,80 @@
-//! Takes the server token out of the files that the installer has written for an agent.
+//! Takes the server token out of the settings of an installed agent.
 
-use anyhow::Result;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
 
 use super::environment::EnvironmentFile;
 use super::init::InitSystem;
 use super::layout::Layout;
 use super::service::{Role, Service};
 use skiff_base::fs::write_atomic;
+use skiff_base::text;
+use skiff_config::host::Locations;
+use skiff_config::{CONFIG_FILE, file};
 
 const VARIABLE: &str = "SKIFF_TOKEN";
+/// A file elsewhere may be on a share or a stick from which other machines still have to join.
+const OWN_FILES: &str = "/etc";
 
-/// Call it when the agent has joined with `token`. Returns whether a file had the token.
-pub fn forget(token: &str) -> Result<bool> {
+/// Call it when the agent has joined with `token`. Returns the files that have to keep the token.
+pub fn forget(token: &str) -> Result<Vec<PathBuf>> {
     let init = InitSystem::detect();
     let layout = Layout::default();
-    let services =
-        Service::installed_names(init, &layout).into_iter().filter_map(|name| Service::read(init, &layout, &name).ok());
+    let services = Service::installed_names(init, &layout).into_iter();
+    let (agents, servers): (Vec<Service>, Vec<Service>) = services
+        .filter_map(|name| Service::read(init, &layout, &name).ok())
+        .partition(|service| service.role == Role::Agent);
 
-    let mut was_found = false;
-    for service in services.filter(|service| service.role == Role::Agent) {
+    let mut kept = Vec::new();
+    for agent in &agents {
         // A rollback would bring the second file back.
-        for path in [service.files().environment, service.layout.previous().join("environment")] {
+        for path in [agent.files().environment, agent.layout.previous().join("environment")] {
             let file = EnvironmentFile::read(&path)?;
             if file.variables()?.get(VARIABLE).is_some_and(|value| value.trim() == token) {
                 write_atomic(&path, &file.without(VARIABLE), 0o600)?;
-                was_found = true;
             }
         }
+
+        if agent.flags.iter().any(|flag| flag.contains(token)) {
+            kept.push(agent.layout.unit(&agent.name));
+        }
+        // A server may read the same files, and has the token anyway.
+        if servers.is_empty() {
+            kept.extend(forget_in_files(agent.locations()?, token)?);
+        }
     }
-    Ok(was_found)
+    Ok(kept)
+}
+
+fn forget_in_files(locations: Locations, token: &str) -> Result<Vec<PathBuf>> {
+    let config_file = locations.config_file.unwrap_or_else(|| CONFIG_FILE.into());
+    let mut kept = Vec::new();
+    for path in file::drop_ins(&config_file)?.into_iter().chain([config_file]) {
+        kept.extend(rewrite(&path, token, |text| file::without_secret(text, token))?);
+    }
+    if let Some(path) = locations.token_file {
+        kept.extend(rewrite(&path, token, |_| Some(String::new()))?);
+    }
+    Ok(kept)
+}
+
+/// Returns the path if the file still has the token.
+fn rewrite(path: &Path, token: &str, edit: impl Fn(&str) -> Option<String>) -> Result<Option<PathBuf>> {
+    if !path.exists() {
+        return Ok(None);
+    }
+    let cannot_read = || format!("cannot read {}", path.display());
+    let text = text::read(path).with_context(cannot_read)?;
+    if !text.contains(token) {
+        return Ok(None);
+    }
+
+    let path = path.canonicalize().with_context(cannot_read)?;
+    let Some(edited) = edit(&text).filter(|_| path.starts_with(OWN_FILES)) else { return Ok(Some(path)) };
+    let mode = path.metadata().with_context(cannot_read)?.permissions().mode();
+    write_atomic(&path, edited.as_bytes(), mode & 0o777)?;
+    tracing::info!(file = %path.display(), "removed the server token, which an agent needs only to join");
+    Ok(None)
 }

@@ -217,6 +217,7 @@ mod tests {
             data_dir: dir.into(),
             kubeconfig: PathBuf::new(),
             config_file: None,
+            token_file: None,
             has_node: true,
             needs_cni_plugin: false,
         };

@@ -174,6 +174,7 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     }
 
     super::data_dir::prepare(&config.data_dir, "server")?;
+    skiff_config::secrets::close_to_others(&config.secret_files);
     let listener = bind(&config)?;
     skiff_recovery::refuse_incomplete(&config.data_dir.join("server"))?;
     if config.run_node {
