@@ -257,6 +257,7 @@ impl Setup {
 
     fn kubelet(&self, problems: Problems) -> Config {
         let node = &self.node;
+        let address = node.kubelet_address.unwrap_or_else(|| everywhere(&self.ips.borrow()));
         Config {
             node_name: node.name.clone(),
             node_ips: self.ips.clone(),
@@ -275,7 +276,7 @@ impl Setup {
             pause_image: node.pause_image.clone(),
             images: node.images.clone(),
             logging: self.logging(),
-            listen: SocketAddr::new(everywhere(&self.ips.borrow()), node.kubelet_port),
+            listen: SocketAddr::new(address, node.kubelet_port),
             connection_limits: node.containment.connection_limits(),
             tls: ServingTls {
                 serving: self.serving.clone(),
@@ -334,6 +335,7 @@ impl NetworkPlan {
             overlay: overlay::Config {
                 node: setup.node.name.clone(),
                 backend: setup.network.backend,
+                needs_private_addresses: setup.network.needs_private_addresses,
                 iface: setup.node.iface.clone(),
                 external_ips: setup.node.external_ips.clone(),
                 cluster_cidrs: setup.network.cluster_cidrs.clone(),
@@ -444,6 +446,7 @@ impl NetworkPlan {
         let config = boundary::Config {
             names: self.names.clone(),
             backend: self.network.backend,
+            needs_private_addresses: self.network.needs_private_addresses,
             cluster_cidrs: self.network.cluster_cidrs.clone(),
             service_cidrs: self.network.service_cidrs.clone(),
             dns_ips: self.own_dns_ips(),

@@ -60,10 +60,10 @@ impl From<&NodeConfig> for OwnNode {
     }
 }
 
-/// The loopback address of the kubelet in this process, which listens on all addresses.
+/// Where this process reaches its own kubelet.
 pub fn own_kubelet(node: &NodeConfig) -> SocketAddr {
     let loopback: IpAddr = if node.ips[0].is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-    SocketAddr::new(loopback, node.kubelet_port)
+    SocketAddr::new(node.kubelet_address.unwrap_or(loopback), node.kubelet_port)
 }
 
 /// The names of the disabled components, which a server sends to its agents.

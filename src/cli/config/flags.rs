@@ -372,7 +372,7 @@ pub struct CommonFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Listener")]
 pub struct ListenerFlags {
-    /// Address to listen on [default: all]
+    /// Address on which the API and the kubelet listen [default: all]
     #[arg(long, value_name = "IP", env = "SKIFF_BIND_ADDRESS")]
     pub bind_address: Option<IpAddr>,
     /// Address at which other machines reach this server [default: the first --node-ip]
@@ -518,7 +518,7 @@ pub struct NetworkingFlags {
     #[arg(long, value_name = "DOMAIN", env = "SKIFF_CLUSTER_DOMAIN", default_value = "cluster.local")]
     pub cluster_domain: DnsName,
     /// Backend of the pod network between nodes, the same on all servers: vxlan, wireguard-native,
-    /// host-gw, or none to install another CNI plugin [default: vxlan]
+    /// host-gw, or none to install another CNI plugin [default: vxlan, between private addresses only]
     #[arg(long, value_name = "BACKEND", env = "SKIFF_FLANNEL_BACKEND")]
     pub flannel_backend: Option<Backend>,
     /// Masquerade pods with global IPv6 addresses too, as those with unique local ones; the same on all servers

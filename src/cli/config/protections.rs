@@ -46,7 +46,8 @@ const CIPHER_SUITES: [&str; 6] = [
 
 pub const FIXED_CIPHERS: &str = "skiff offers all six ECDHE suites with AES-GCM or ChaCha20-Poly1305";
 pub const FIXED_VERSIONS: &str = "skiff also accepts TLS 1.2";
-pub const KUBELET_ADDRESS: &str = "the kubelet listens on all addresses, so restrict --kubelet-port with a firewall";
+pub const KUBELET_ADDRESS: &str =
+    "only a server's kubelet follows --bind-address, so restrict --kubelet-port with a firewall";
 
 /// Returns whether `flag` with `value` asks for a protection.
 pub fn is_asked_by(flag: &str, value: &str) -> bool {

@@ -13,7 +13,6 @@ use super::file::{self, Settings};
 use super::merge::find_flag;
 use super::{ServerConfig, nth_address};
 use skiff_base::fs;
-use skiff_settings::Backend;
 
 const HEADER: &str = "# Written by skiff from a snapshot or at its first start. Flags, variables and config.yaml override these settings.\n";
 
@@ -47,7 +46,7 @@ pub fn settings_of(config: &ServerConfig) -> Settings {
     if !network.service_cidrs.iter().map(|cidr| nth_address(cidr, 10)).eq(network.cluster_dns.iter().copied()) {
         settings.insert("cluster-dns".into(), texts(&network.cluster_dns));
     }
-    if network.backend != Backend::default() {
+    if !network.needs_private_addresses {
         settings.insert("flannel-backend".into(), vec![network.backend.to_string()]);
     }
     settings

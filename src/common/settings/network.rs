@@ -17,6 +17,8 @@ pub struct NetworkConfig {
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     pub backend: Backend,
+    /// Nobody has chosen the backend, so it carries no packets from or to a node with a public address.
+    pub needs_private_addresses: bool,
     /// Enforce network policies. Ignored with another CNI plugin.
     pub has_policies: bool,
     /// Pods leave the cluster with their node's address even if their own are global.
@@ -24,6 +26,12 @@ pub struct NetworkConfig {
 }
 
 impl NetworkConfig {
+    /// Applies a server's own `--flannel-backend` to the networks of the cluster that it has joined.
+    pub fn choose_backend(&mut self, chosen: Option<Backend>) {
+        self.backend = chosen.unwrap_or(self.backend);
+        self.needs_private_addresses = chosen.is_none() && self.backend == Backend::Vxlan;
+    }
+
     /// Cluster IP of the `kubernetes` service: the first address of the first service CIDR.
     pub fn api_service_ip(&self) -> IpAddr {
         nth_address(&self.service_cidrs[0], 1)

@@ -242,7 +242,7 @@ async fn adopt(
     }
 
     let mut network: NetworkConfig = shared.network.into();
-    network.backend = config.backend.unwrap_or(network.backend);
+    network.choose_backend(config.backend);
     if config.network != network {
         tracing::info!("using the networks of the cluster in etcd instead of those in this server's configuration");
         config.network = network;

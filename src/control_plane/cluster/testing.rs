@@ -68,6 +68,7 @@ pub fn network() -> NetworkConfig {
         cluster_domain: "cluster.local".into(),
         backend: Default::default(),
         has_policies: true,
+        needs_private_addresses: true,
         masquerades_ipv6: false,
     }
 }

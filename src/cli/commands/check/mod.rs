@@ -2,12 +2,14 @@
 //!
 //! An error is something with which skiff cannot work; `skiff install` stops for it. Anything uncertain is a warning.
 
+mod charts;
 mod deprecated;
 mod joining;
 mod kernel_options;
 mod machine;
 mod policies;
 mod ports;
+mod reach;
 mod traefik;
 mod versions;
 
@@ -78,12 +80,16 @@ async fn findings_of(command: Vec<OsString>, may_wait: bool) -> Result<Vec<Findi
                 findings.extend(node(&config.data_dir, &config.node));
                 findings.extend(host(&config.data_dir, &config.network.cluster_cidrs).await);
                 findings.extend(ranges_in_use(&config).await);
+                findings.extend(reach::of_strangers(&config.data_dir, &config.node, &config.network).await);
+                findings.extend(kubelet_address(&config.node));
             }
             findings.extend(joining::of_server(&config, may_wait).await);
             findings.extend(versions::of_server(&config).await);
             findings.extend(deprecated::check(&config.kubeconfig).await);
             findings.extend(policies::check(&config).await);
             findings.extend(traefik::check(&config).await);
+            findings.extend(charts::check(&config).await);
+            findings.extend(reach::of_public_nodes(&config).await);
             findings
         }
         Command::Agent(flags) => {
@@ -91,6 +97,9 @@ async fn findings_of(command: Vec<OsString>, may_wait: bool) -> Result<Vec<Findi
             let mut findings = common(&config.data_dir, &config.log);
             findings.extend(node(&config.data_dir, &config.node));
             findings.extend(host(&config.data_dir, &join::agent::pod_networks(&config.data_dir)).await);
+            if let Some(network) = join::agent::network(&config.data_dir) {
+                findings.extend(reach::of_strangers(&config.data_dir, &config.node, &network).await);
+            }
             findings.push(joining::of_agent(&config, may_wait).await);
             findings.extend(versions::of_follower(&config.server).await);
             findings
@@ -117,7 +126,8 @@ fn common(data_dir: &Path, log: &LogSettings) -> Vec<Finding> {
 }
 
 fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
-    let mut findings = vec![ports::check((Ipv4Addr::UNSPECIFIED, config.kubelet_port).into(), "--kubelet-port")];
+    let address = config.kubelet_address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let mut findings = vec![ports::check((address, config.kubelet_port).into(), "--kubelet-port")];
     findings.extend(machine::kernel(Path::new("/")));
     if config.kubelet.protects_kernel_defaults {
         let problem = kernel::protection_problem(Path::new(kernel::ROOT));
@@ -139,6 +149,14 @@ fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
         findings.extend(machine::shim(data_dir, config, usage));
     }
     findings
+}
+
+fn kubelet_address(node: &NodeConfig) -> Option<Finding> {
+    let address = node.kubelet_address.filter(|address| node.ips.first() != Some(address))?;
+    Some(Finding::Warning(format!(
+        "the kubelet listens only on --bind-address {address}, so Prometheus and other nodes do not reach it at the node's \
+         address; if they need to, give --node-ip and --bind-address the same value"
+    )))
 }
 
 /// A node that joins learns its ranges only when it starts.

@@ -50,10 +50,13 @@ pub fn kubeconfig_of(config: &ServerConfig) -> Option<PathBuf> {
     Some(kubeconfig).filter(|path| path.exists())
 }
 
+pub async fn client(kubeconfig: &Path) -> Result<Client> {
+    Ok(Client::new(Arc::new(admin::connect(kubeconfig).await?), User::named(admin::USER, &[]), "skiff-check"))
+}
+
 /// Reads pods only in the namespaces that have an egress policy.
 async fn read(kubeconfig: &Path) -> Result<Snapshot> {
-    let remote = admin::connect(kubeconfig).await?;
-    let client = Client::new(Arc::new(remote), User::named(admin::USER, &[]), "skiff-check");
+    let client = client(kubeconfig).await?;
     let mut objects = client.list(&NETWORK_POLICY, "", Options::default()).await?.items;
 
     let of_egress =

@@ -2,13 +2,11 @@
 //! chart that will restrict more after an upgrade.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::Result;
 
 use super::Finding;
-use super::policies::{ANSWER_LIMIT, kubeconfig_of};
-use skiff_admin as admin;
+use super::policies::{ANSWER_LIMIT, client, kubeconfig_of};
 use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
@@ -16,7 +14,7 @@ use skiff_ingress::traefik::{
     CHART_CONFIG, CHART_NAMESPACE, CLASS, INSTALLATION_KINDS, Restrictions, held_routes, new_restrictions, route_kinds,
 };
 use skiff_object::kind::{INGRESS_CLASS, SECRET};
-use skiff_object::{Kind, ObjectRef, Options, Reason, Timestamp, TreePath, User};
+use skiff_object::{Kind, ObjectRef, Options, Reason, Timestamp, TreePath};
 
 const ROUTES_NAMED_MAX: usize = 500;
 
@@ -51,7 +49,7 @@ fn held(cluster: &Snapshot) -> Option<Finding> {
 
 /// Reads the workloads only in a cluster that has routes.
 async fn read(kubeconfig: &Path) -> Result<Snapshot> {
-    let client = Client::new(Arc::new(admin::connect(kubeconfig).await?), User::named(admin::USER, &[]), "skiff-check");
+    let client = client(kubeconfig).await?;
     let mut objects = list(&client, route_kinds().collect(), "").await?;
     if !objects.is_empty() {
         objects.extend(list(&client, INSTALLATION_KINDS.to_vec(), "").await?);
@@ -66,7 +64,7 @@ async fn read(kubeconfig: &Path) -> Result<Snapshot> {
     Ok(Snapshot::of(objects, Timestamp::UNIX_EPOCH))
 }
 
-async fn list(client: &Client, kinds: Vec<&Kind>, namespace: &str) -> Result<Vec<ObjectRef>> {
+pub async fn list(client: &Client, kinds: Vec<&Kind>, namespace: &str) -> Result<Vec<ObjectRef>> {
     let mut objects = Vec::new();
     for kind in kinds {
         match client.list(kind, namespace, Options::default()).await {

@@ -2,23 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::Result;
 use http::Method;
 
 use super::Finding;
-use super::policies::{ANSWER_LIMIT, kubeconfig_of};
+use super::policies::{ANSWER_LIMIT, client, kubeconfig_of};
 use skiff_admin as admin;
 use skiff_base::version::{Release, Skew};
-use skiff_client::Client;
 use skiff_cluster::cluster::{MEMBERS, MemberView};
 use skiff_cluster::join::agent::probe;
 use skiff_config::ServerConfig;
 use skiff_config::values::ServerUrl;
+use skiff_object::Options;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
-use skiff_object::{Options, User};
 
 const MACHINES_NAMED_MAX: usize = 10;
 
@@ -53,7 +51,7 @@ fn refusal(others: &str, skew: Skew) -> Finding {
 
 /// Returns the versions of all nodes and members, by name.
 async fn read(kubeconfig: &Path) -> Result<BTreeMap<String, String>> {
-    let client = Client::new(Arc::new(admin::connect(kubeconfig).await?), User::named(admin::USER, &[]), "skiff-check");
+    let client = client(kubeconfig).await?;
     let nodes = client.list(&NODE, "", Options::default()).await?.items;
     let of_nodes =
         nodes.iter().map(|it| (it.key().name().to_owned(), it.view::<Node>().status.node_info.kubelet_version.clone()));

@@ -94,7 +94,7 @@ pub async fn prepare(config: MemberSettings) -> Result<Prepared> {
     };
     let mut network: NetworkConfig = joined.network.into();
     // The flag may change it, if it is set on every server.
-    network.backend = config.backend.unwrap_or(network.backend);
+    network.choose_backend(config.backend);
     if network != config.network {
         tracing::info!("using the networks of the cluster instead of those in this server's configuration");
     }

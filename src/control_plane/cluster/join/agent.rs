@@ -308,12 +308,14 @@ pub fn certificates(data_dir: &Path) -> Result<Vec<(&'static str, String)>> {
     Ok(vec![(KUBELET, kubelet), (PROXY, proxy), (SERVING, serving), ("client-ca", client_ca), ("server-ca", server_ca)])
 }
 
+/// The cluster's networks, if the agent in `data_dir` has joined.
+pub fn network(data_dir: &Path) -> Option<NetworkConfig> {
+    Some(AgentFiles(data_dir.join("agent")).answer().ok()??.network.into())
+}
+
 /// The cluster's pod networks, as far as the agent in `data_dir` knows them. Before it has joined, the default.
 pub fn pod_networks(data_dir: &Path) -> Vec<ipnet::IpNet> {
-    match AgentFiles(data_dir.join("agent")).answer() {
-        Ok(Some(answer)) => answer.network.cluster_cidrs,
-        _ => vec![ipnet::IpNet::new_assert([10, 42, 0, 0].into(), 16)],
-    }
+    network(data_dir).map_or_else(|| vec![ipnet::IpNet::new_assert([10, 42, 0, 0].into(), 16)], |it| it.cluster_cidrs)
 }
 
 pub enum JoinError {

@@ -97,6 +97,8 @@ pub(crate) struct ClusterNetwork {
     has_policies: Option<bool>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     masquerades_ipv6: bool,
+    #[serde(default)]
+    needs_private_addresses: bool,
 }
 
 impl From<&NetworkConfig> for ClusterNetwork {
@@ -108,6 +110,7 @@ impl From<&NetworkConfig> for ClusterNetwork {
             cluster_dns: config.cluster_dns.clone(),
             cluster_domain: config.cluster_domain.clone(),
             backend: config.backend,
+            needs_private_addresses: config.needs_private_addresses,
             has_policies: Some(config.has_policies),
             masquerades_ipv6: config.masquerades_ipv6,
         }
@@ -123,6 +126,7 @@ impl From<ClusterNetwork> for NetworkConfig {
             cluster_dns: network.cluster_dns,
             cluster_domain: network.cluster_domain,
             backend: network.backend,
+            needs_private_addresses: network.needs_private_addresses,
             has_policies: network.has_policies.unwrap_or(true),
             masquerades_ipv6: network.masquerades_ipv6,
         }

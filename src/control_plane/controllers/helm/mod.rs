@@ -7,7 +7,7 @@ mod job;
 mod policy;
 mod registry;
 mod status;
-mod tenants;
+pub mod tenants;
 #[cfg(test)]
 mod tests;
 mod values;

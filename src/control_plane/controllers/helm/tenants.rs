@@ -27,6 +27,13 @@ const WAYS_IN: [&str; 14] = [
     "rolebindings",
 ];
 
+/// Returns `NAMESPACE/NAME` of each chart that must not run, and why.
+pub fn objections(snap: &Snapshot) -> Vec<(String, String)> {
+    let prefix = CHART.resource().prefix();
+    let charts = snap.range(&prefix).map(|object| Chart::read(snap, object));
+    charts.filter_map(|it| Some((format!("{}/{}", it.namespace(), it.name()), objection(snap, &it)?))).collect()
+}
+
 /// Returns why the chart must not run in its namespace.
 pub(super) fn objection(snap: &Snapshot, chart: &Chart<'_>) -> Option<String> {
     let namespace = chart.namespace();

@@ -3,6 +3,7 @@
 //! The rules are in [`rules`], and stay when skiff stops. With another CNI plugin, that plugin decides who reaches pods.
 
 mod rules;
+pub mod strangers;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Config {
     pub names: KernelNames,
     pub backend: Backend,
+    /// Anybody on the Internet could send VXLAN in the name of a node with a public address.
+    pub needs_private_addresses: bool,
     pub cluster_cidrs: Vec<IpNet>,
     pub service_cidrs: Vec<IpNet>,
     pub dns_ips: Vec<IpAddr>,
@@ -120,8 +123,11 @@ impl Keeper {
         let has_link =
             self.config.names.tunnels.vxlan.iter().any(|name| nix::net::if_::if_nametoindex(&**name).is_ok());
         let services = snap.list::<Service>("");
+        let addresses: Vec<IpAddr> = nodes.iter().flat_map(overlay::addresses).collect();
+        let is_trusted = |ip: &IpAddr| !self.config.needs_private_addresses || !overlay::exposure::is_public(*ip);
         Facts {
-            nodes: nodes.iter().flat_map(overlay::addresses).collect(),
+            nodes: addresses.iter().copied().filter(is_trusted).collect(),
+            families: Family::ALL.into_iter().filter(|it| addresses.iter().any(|ip| Family::of(*ip) == *it)).collect(),
             added_cluster_ips: services.iter().flat_map(|service| added_cluster_ips(service, &self.config)).collect(),
             has_tunnel: self.config.backend == Backend::Vxlan && (nodes.len() > 1 || has_link),
             is_router: false,
@@ -132,7 +138,7 @@ impl Keeper {
     async fn apply(&mut self, facts: &Facts) -> Result<(), ApplyError> {
         for (family, table) in &mut self.tables {
             let has_pods = self.config.cluster_cidrs.iter().any(|cidr| Family::of_network(cidr) == *family);
-            let has_tunnel = facts.has_tunnel && facts.nodes.iter().any(|ip| Family::of(*ip) == *family);
+            let has_tunnel = facts.has_tunnel && facts.families.contains(family);
             // skiff always turns on the forwarding of IPv4.
             let is_forwarded = has_pods || *family == Family::V4;
             if is_forwarded || (has_tunnel && kernel::has_ipv6()) {

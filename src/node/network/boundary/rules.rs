@@ -37,8 +37,10 @@ type Rule = Vec<Statement<'static>>;
 /// What changes while skiff runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// The addresses of all nodes.
+    /// The addresses of nodes that may send to pods.
     pub nodes: BTreeSet<IpAddr>,
+    /// The families in which any node has an address.
+    pub families: Vec<Family>,
     /// The cluster IPs from ServiceCIDR objects, which are outside of `--service-cidr`.
     pub added_cluster_ips: BTreeSet<IpAddr>,
     /// Another cluster on this machine may use VXLAN while this one has a single node.

@@ -6,6 +6,7 @@
 
 mod apply;
 mod check;
+pub mod exposure;
 mod peer;
 mod plan;
 mod report;
@@ -65,6 +66,8 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(3_600);
 pub struct Config {
     pub node: String,
     pub backend: Backend,
+    /// Connect no node that has a public address.
+    pub needs_private_addresses: bool,
     /// `--flannel-iface`
     pub iface: Option<String>,
     /// `--node-external-ip`
@@ -288,6 +291,7 @@ impl Overlay {
             pod_cidrs: self.pods.cidrs().to_vec(),
             endpoints: underlay.endpoints.clone(),
             backend: self.config.backend,
+            needs_private_addresses: self.config.needs_private_addresses,
         };
         let tunnel = Tunnel { cidrs: &own.pod_cidrs, mtu, machine: main, now_secs: self.cache.now().as_secs() };
         let identity = self.kernel.identity(tunnel).await?;
@@ -295,7 +299,7 @@ impl Overlay {
         let plan = plan::plan(&own, peers.iter().copied());
         problems.extend(plan.problems.iter().cloned());
         problems.extend(self.kernel.apply(&plan, tunnel).await?);
-        let targets = check::targets(&own.name, peers.into_iter());
+        let targets = check::targets(&own.name, peers.into_iter().filter(|peer| own.exposure(peer).is_none()));
         self.targets.send_if_modified(|known| std::mem::replace(known, targets) != *known);
         self.publish(&own.endpoints, identity).await?;
 

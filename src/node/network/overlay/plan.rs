@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::exposure::{self, is_public};
 use super::peer::Peer;
 use crate::netlink::Mac;
 use crate::netlink::wireguard::Key;
@@ -18,6 +19,7 @@ pub struct LocalNode {
     /// The first is the primary one and determines the underlay's family.
     pub endpoints: Vec<IpAddr>,
     pub backend: Backend,
+    pub needs_private_addresses: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,6 +59,10 @@ pub fn plan<'a>(own: &LocalNode, peers: impl IntoIterator<Item = &'a Peer>) -> P
             plan.problems.push(other_backend(own, peer));
             continue;
         }
+        if let Some((node, ip)) = own.exposure(peer) {
+            plan.problems.push(public_address(node, ip));
+            continue;
+        }
         for ip in &peer.endpoints {
             if let Some(other) = machines.insert(*ip, &peer.name) {
                 plan.problems.push(same_address(*ip, other, &peer.name));
@@ -73,6 +79,15 @@ pub fn plan<'a>(own: &LocalNode, peers: impl IntoIterator<Item = &'a Peer>) -> P
         }
     }
     plan
+}
+
+impl LocalNode {
+    /// Returns the node, of this one and `peer`, whose public address keeps them apart, and that address.
+    pub fn exposure<'a>(&'a self, peer: &'a Peer) -> Option<(&'a str, IpAddr)> {
+        let main = *self.endpoints.first().filter(|_| self.needs_private_addresses)?;
+        let ends = [(peer.name.as_str(), peer.endpoint(main.is_ipv4())?), (self.name.as_str(), main)];
+        ends.into_iter().find(|(_, ip)| is_public(*ip))
+    }
 }
 
 impl Plan {
@@ -138,6 +153,14 @@ fn other_backend(own: &LocalNode, peer: &Peer) -> Problem {
          all servers with the same --flannel-backend, then restart the agents"
     );
     Problem::new("PodNetworkBackendMismatch", message)
+}
+
+fn public_address(node: &str, ip: IpAddr) -> Problem {
+    let message = format!(
+        "node {node} has the public address {ip}, so its pods are not connected to those of other nodes: {}",
+        exposure::REMEDY
+    );
+    Problem::new("PodNetworkUnencrypted", message)
 }
 
 fn no_address(is_ipv4: bool, name: &str) -> Problem {

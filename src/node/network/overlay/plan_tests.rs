@@ -36,6 +36,7 @@ fn check(backend: Backend, nodes: &str, expected: Expect) {
         pod_cidrs: first.pod_cidrs.clone(),
         endpoints: first.endpoints.clone(),
         backend,
+        needs_private_addresses: false,
     };
     let plan = plan(&own, &peers);
     let mut text = String::new();
@@ -131,4 +132,20 @@ fn conflicts_between_nodes_are_reported() {
             PodNetworkBackendMismatch: node n5 uses the backend vxlan and this one host-gw, so that their pods cannot reach each other: start all servers with the same --flannel-backend, then restart the agents
         "#]],
     );
+}
+
+#[test]
+fn the_default_backend_connects_no_public_address() {
+    let peers = ["n1 10.42.0.0/24 @10.0.0.1", "n2 10.42.1.0/24 @10.0.0.2 @2001:db8::2", "n3 10.42.2.0/24 @203.0.113.3"];
+    let peers = peers.map(peer);
+    let plan_of = |own: &Peer| {
+        let Peer { name, pod_cidrs, endpoints, .. } = own.clone();
+        plan(&LocalNode { name, pod_cidrs, endpoints, backend: Backend::Vxlan, needs_private_addresses: true }, &peers)
+    };
+
+    let (private, public) = (plan_of(&peers[0]), plan_of(&peers[2]));
+    assert_eq!(Vec::from_iter(private.remotes.into_values()), [peers[1].endpoints[0]]);
+    assert!(public.routes.is_empty() && public.remotes.is_empty());
+    assert_eq!(private.problems[0], public.problems[0]);
+    assert!(private.problems[0].message.starts_with("node n3 has the public address 203.0.113.3"));
 }

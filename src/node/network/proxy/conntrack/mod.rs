@@ -63,6 +63,16 @@ pub struct Flow {
     tuple: Vec<u8>,
 }
 
+/// The addresses in a conntrack entry.
+#[derive(Clone, Copy, Debug)]
+pub struct Connection {
+    pub client: IpAddr,
+    /// What the client has asked for.
+    pub destination: IpAddr,
+    /// Who answers.
+    pub server: IpAddr,
+}
+
 impl UdpEndpoints {
     /// Flows to the node's DNS server from before its rule was there lead to no socket.
     pub fn add_dns(&mut self, ip: IpAddr) {
@@ -77,6 +87,11 @@ impl UdpEndpoints {
     pub fn set_ranges(&mut self, services: IpNet, pods: IpNet) {
         self.ranges = Some(Ranges { services, pods });
     }
+}
+
+/// The connections that have had an answer. Blocks.
+pub fn answered(family: Family) -> io::Result<Vec<Connection>> {
+    wire::Table::open(family)?.answered()
 }
 
 /// Deletes all entries in which one of `ips` sends or answers. Blocks.

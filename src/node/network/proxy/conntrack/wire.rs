@@ -8,7 +8,7 @@ use nix::libc::{ENOENT, NETLINK_NETFILTER, NLMSG_DONE, NLMSG_ERROR};
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST};
 use rtnetlink::sys::Socket;
 
-use super::Flow;
+use super::{Connection, Flow};
 use crate::nft::Family;
 use crate::proxy::model::Endpoint;
 
@@ -77,6 +77,14 @@ impl Table {
             }
         })?;
         Ok(flows)
+    }
+
+    pub(crate) fn answered(&mut self) -> io::Result<Vec<Connection>> {
+        self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
+        let mut connections = Vec::new();
+        let is_answered = |body: &[u8]| status(body).is_some_and(|status| status & STATUS_ANSWERED != 0);
+        self.receive(|body| connections.extend(connection_of(body).filter(|_| is_answered(body))))?;
+        Ok(connections)
     }
 
     pub fn forget(&mut self, flow: &Flow) -> io::Result<()> {
@@ -159,11 +167,19 @@ fn flow_of(wanted: u8, body: &[u8]) -> Option<Flow> {
 
 /// The tuple that identifies a message's entry, if an address of `networks` sends or answers in it.
 fn tuple_involving<'a>(body: &'a [u8], networks: &[IpNet]) -> Option<&'a [u8]> {
+    let Connection { client, server, .. } = connection_of(body)?;
+    let original = find(body.get(FAMILY_LEN..)?, TUPLE_ORIGINAL)?;
+    networks.iter().any(|network| network.contains(&client) || network.contains(&server)).then_some(original)
+}
+
+fn connection_of(body: &[u8]) -> Option<Connection> {
     let attributes = body.get(FAMILY_LEN..)?;
     let original = find(attributes, TUPLE_ORIGINAL)?;
-    let client = address(original, IP_SOURCE)?;
-    let server = address(find(attributes, TUPLE_REPLY)?, IP_SOURCE)?;
-    networks.iter().any(|network| network.contains(&client) || network.contains(&server)).then_some(original)
+    Some(Connection {
+        client: address(original, IP_SOURCE)?,
+        destination: address(original, IP_DESTINATION)?,
+        server: address(find(attributes, TUPLE_REPLY)?, IP_SOURCE)?,
+    })
 }
 
 fn end(tuple: &[u8], ip: [u16; 2], port: u16) -> Option<Endpoint> {
