@@ -5,16 +5,14 @@ use std::time::Duration;
 use skiff_backup::SnapshotSchedule;
 use skiff_backup::repositories::Retention;
 use skiff_backup::timetable::is_future;
-use skiff_base::duration::parse_setting;
 use skiff_object::{Meta, Timestamp};
-use skiff_volume_api::backups::{FREEZE_TIMEOUT, RETENTION, SCHEDULE};
+use skiff_volume_api::backups::{FREEZE_TIMEOUT, FREEZE_TIMEOUT_MAX, RETENTION, SCHEDULE, freeze_timeout_seconds};
 
 /// The data of a repository is read in this many parts.
 pub const CHECK_PARTS: u32 = 10;
 /// Lets the first pod of a new volume start and initialize it.
 pub const FIRST_DELAY: Duration = Duration::from_secs(60);
-const FREEZE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-const FREEZE_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+const FREEZE_TIMEOUT_DEFAULT_SECONDS: u32 = 10;
 
 /// The settings of one claim.
 pub struct Policy {
@@ -31,7 +29,7 @@ impl Policy {
         let mut policy = Self {
             schedule: schedule.cloned(),
             retention: Some(*retention),
-            freeze_timeout_seconds: whole_seconds(FREEZE_TIMEOUT_DEFAULT),
+            freeze_timeout_seconds: FREEZE_TIMEOUT_DEFAULT_SECONDS,
             problems: Vec::new(),
         };
 
@@ -54,8 +52,8 @@ impl Policy {
             }
         }
         if let Some(text) = claim.annotation(FREEZE_TIMEOUT) {
-            match parse_setting(text).filter(|timeout| *timeout <= FREEZE_TIMEOUT_MAX) {
-                Some(timeout) => policy.freeze_timeout_seconds = whole_seconds(timeout),
+            match freeze_timeout_seconds(text) {
+                Some(seconds) => policy.freeze_timeout_seconds = seconds,
                 None => policy.problems.push(format!(
                     "{FREEZE_TIMEOUT} is not a duration of at most {FREEZE_TIMEOUT_MAX:?}; using the default"
                 )),
@@ -93,10 +91,6 @@ fn parse_cron(text: &str) -> Option<SnapshotSchedule> {
     // Neither 31 February, nor a backup every second.
     let first = cron.next(Timestamp::UNIX_EPOCH, &zone)?;
     (cron.next(first, &zone)?.secs_since(first) >= 60).then_some(SnapshotSchedule { cron, zone })
-}
-
-fn whole_seconds(duration: Duration) -> u32 {
-    u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

@@ -392,7 +392,7 @@ fn is_volume(name: &str) -> bool {
     let is_set_aside = |(id, inode): (&str, &str)| id.len() == 16 && is_number(inode);
     name.strip_prefix("pvc-").is_some_and(has_uid)
         || name.strip_prefix("pvc-old-").and_then(|rest| rest.split_once('-')).is_some_and(is_set_aside)
-        || name.starts_with("snapcontent-")
+        || ["snapcontent-", ".deleted-", ".skiff-volumes"].iter().any(|prefix| name.starts_with(prefix))
         || [".copy-", ".erase-"].iter().any(|prefix| name.strip_prefix(prefix).is_some_and(|id| id.len() == 16))
         || name.strip_prefix("..removed-").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }

@@ -27,7 +27,7 @@ use skiff_volume_api::relocation::{kept_directories, records};
 
 const DEFAULT_DIR: &str = "/var/lib/skiff/storage";
 const OLD_DIRECTORY_HELP: &str = "
-To remove an old directory now, run on its node: rm -r PATH
+To remove an old directory now, run on its node: rm -r $(realpath PATH)
 To get its data back in place of the claim's present data:
   1. On its node, rename it, so that skiff does not erase it: mv PATH PATH.saved
   2. Stop the pods of the claim. If the volume is on another node: skiff volume move CLAIM --to NODE

@@ -15,6 +15,8 @@ pub enum Action {
     Expand,
     /// Removes a volume with its data.
     Delete,
+    /// Keeps the node's other users from the directory, which need not exist, and from the volumes beside it.
+    Close,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +44,19 @@ pub struct LocalVolume {
     /// With this PersistentVolume, `delete` keeps the data for a day, so that the volume can be brought back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_as: Option<crate::Tree>,
+    /// The claim of `source`, if pods may write to it. Without it, `copy` succeeds only while no file changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub busy_claim: Option<BusyClaim>,
+}
+
+/// A claim whose pods are frozen for the last pass of a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BusyClaim {
+    pub namespace: String,
+    pub name: String,
+    /// With 0, the pods are never frozen.
+    pub freeze_timeout_seconds: u32,
 }
 
 /// The kubelet's response on success.
@@ -57,6 +72,9 @@ pub struct Done {
     /// Whether a copy shares the blocks of all files with its source.
     #[serde(default)]
     pub has_reflinks: bool,
+    /// Whether pods were frozen for a copy.
+    #[serde(default)]
+    pub was_frozen: bool,
 }
 
 impl LocalVolume {
@@ -72,6 +90,7 @@ impl LocalVolume {
             group: String::new(),
             mode: String::new(),
             keep_as: None,
+            busy_claim: None,
         }
     }
 }

@@ -3,10 +3,12 @@
 //! A tenant may be able to write the status of its objects. So nothing in one is trusted beyond its own namespace.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use skiff_base::duration::parse_setting;
 use skiff_object::{Kind, Meta, ObjectRef, Timestamp};
 
 pub const GROUP: &str = "volume.skiff.io";
@@ -20,6 +22,7 @@ pub const SCHEDULE: &str = "volume.skiff.io/backup-schedule";
 pub const RETENTION: &str = "volume.skiff.io/backup-retention";
 /// Annotation of a claim: the longest time that its pods may be frozen. `0s` never freezes them.
 pub const FREEZE_TIMEOUT: &str = "volume.skiff.io/freeze-timeout";
+pub const FREEZE_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// Annotation of a StorageClass: `true` restores the volumes of a node that is out of service on another one.
 pub const FAILOVER: &str = "volume.skiff.io/restore-when-out-of-service";
 /// Annotation of a PersistentVolume, whose value is the key of the move or restore for which no pod may use it.
@@ -287,6 +290,12 @@ impl BackupState {
 fn is_plain_name(name: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     name.starts_with(is_alphanumeric) && name.chars().all(|c| is_alphanumeric(c) || c == '-' || c == '.')
+}
+
+/// Reads a value of [`FREEZE_TIMEOUT`] as whole seconds. Returns `None` if it is invalid.
+pub fn freeze_timeout_seconds(text: &str) -> Option<u32> {
+    let timeout = parse_setting(text).filter(|timeout| *timeout <= FREEZE_TIMEOUT_MAX)?;
+    u32::try_from(timeout.as_millis().div_ceil(1000)).ok()
 }
 
 #[cfg(test)]

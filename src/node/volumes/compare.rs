@@ -126,14 +126,16 @@ fn has_same_bytes(source: &File, copy: &File, go_on: &dyn Fn() -> io::Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::copy::copy_tree;
 
     #[test]
     fn a_damaged_copy_is_found_unless_its_source_may_have_changed() {
         let root = tempfile::tempdir().unwrap();
         let [source, copy] = ["source", "copy"].map(|name| Dir::open(root.path()).unwrap().create_dir(name).unwrap());
-        source.create_dir("dir").unwrap().create_file("file").unwrap().write_all_at(b"end", 1 << 30).unwrap();
-        copy_tree(&source, &copy, &|_| Ok(())).unwrap();
+        for dir in [&source, &copy] {
+            let file = dir.create_dir("dir").unwrap().create_file("file").unwrap();
+            file.write_all_at(b"end", 1 << 30).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
         let compare = |settled_before| compare_contents(&source, &copy, settled_before, &|| Ok(()));
         compare(i64::MAX).unwrap();
 

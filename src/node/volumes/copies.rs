@@ -2,28 +2,34 @@
 //!
 //! A copy can take hours, so the provisioner repeats its request until it is done. It grows under another name and gets
 //! its own with the last request: a directory at that path is complete, also after a crash. One that nobody asks for any
-//! more stops, and `operations` removes it.
+//! more stops, and `operations` removes it. The kubelet runs each copy as a [`Task`], since it has to freeze pods.
+
+mod task;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::sync::Notify;
 
-use super::compare::{compare_contents, settle};
-use super::copy::{Copied, copy_tree};
-use super::old_directories::make_room;
+pub use self::task::Task;
+use super::backup::COPY_DIR;
+use super::omissions::Omissions;
 use super::volume_dir::VolumeDir;
 use crate::disk::{Disk, Size};
 use skiff_base::beneath::Dir;
 use skiff_base::room::{self, Chore, Kind};
-use skiff_base::service::Scope;
+use skiff_object::local_volume::{BusyClaim, Done, LocalVolume};
 
 const RUNNING_MAX: usize = 2;
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+/// Another attempt would probably freeze the pods in vain again, unless the request has changed.
+const TOO_SLOW_PAUSE: Duration = Duration::from_secs(3600);
 /// A request waits this long, so that a small copy needs only one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// A copy leaves this much free on a disk for which no pod is evicted.
@@ -36,6 +42,9 @@ pub struct Copies {
     /// By the path that the copy will have.
     jobs: Mutex<HashMap<PathBuf, Job>>,
     changed: Condvar,
+    /// The tasks that the kubelet has yet to take. Each has a job.
+    queued: Mutex<Vec<Task>>,
+    has_queued: Notify,
     /// The paths that a backup reads or a restore fills.
     in_use: Mutex<Vec<PathBuf>>,
 }
@@ -55,65 +64,86 @@ impl Drop for InUse {
     }
 }
 
-/// It stays for as long as its thread runs, so that no two threads work on one draft.
+/// It stays for as long as its task runs, so that no two threads work on one draft.
 struct Job {
     source: PathBuf,
+    busy_claim: Option<BusyClaim>,
     /// `None` once it is cancelled.
     asked_at: Option<Instant>,
-    result: Option<io::Result<Draft>>,
+    result: Option<Result<Draft, Failure>>,
+}
+
+/// Why an attempt has made no copy.
+#[derive(Debug)]
+pub enum Failure {
+    /// One request gets this answer, and the next starts over.
+    Other(io::Error),
+    /// The freeze would be too long. Requests get this answer for a while.
+    TooSlow { message: String, since: Instant },
 }
 
 /// A complete copy that does not have its name yet.
 struct Draft {
     dir: Dir,
-    copied: Copied,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub enum Progress {
-    Running,
-    Done { has_reflinks: bool },
+    omissions: Omissions,
+    done: Done,
 }
 
 impl Copies {
-    /// Starts the copy or asks for its end. Blocks. The parent of `path` must exist.
+    /// Waits for the next copy that a request has started. Cancel-safe.
+    pub async fn next_task(&self) -> Task {
+        loop {
+            if let Some(task) = self.queued.lock().pop() {
+                return task;
+            }
+            self.has_queued.notified().await;
+        }
+    }
+
+    /// Starts the copy or asks for its end. Blocks. The parent of the request's path must exist.
     ///
     /// Old directories give way to the copy. What it lacks is saved in `state`, the kubelet's directory.
-    pub(super) fn advance(self: &Arc<Self>, state: &Path, source: &Path, path: &Path) -> io::Result<Progress> {
+    pub(super) fn advance(self: &Arc<Self>, state: &Path, request: &LocalVolume) -> io::Result<Done> {
+        let path = Path::new(&request.path);
+        let in_progress = Done { is_in_progress: true, ..Done::default() };
         let target = VolumeDir::at(path)?;
         if target.exists()? {
             // The process that renamed it may not have got to this.
-            return target.sync().map(|()| Progress::Done { has_reflinks: false });
+            return target.erase_leftovers().map(|()| Done::default());
         }
 
         let mut jobs = self.lock();
+        if jobs.get(path).is_some_and(|job| job.deserves_retry(request)) {
+            jobs.remove(path);
+        }
         if !jobs.contains_key(path) {
             if jobs.values().filter(|job| job.result.is_none()).count() >= RUNNING_MAX {
-                return Ok(Progress::Running);
+                return Ok(in_progress);
             }
-            jobs.insert(
-                path.to_owned(),
-                Job { source: source.to_owned(), asked_at: Some(Instant::now()), result: None },
-            );
-            let copies = self.clone();
-            let source = source.to_owned();
-            let path = path.to_owned();
-            let state = state.to_owned();
-            drop(Scope::blocking(move || copies.run(&state, &source, &path)));
+            jobs.insert(path.to_owned(), Job::new(request));
+            self.queued.lock().push(Task::new(self, state, request));
+            self.has_queued.notify_one();
         }
 
         let is_running = |jobs: &mut HashMap<PathBuf, Job>| jobs.get(path).is_some_and(|job| job.result.is_none());
         self.changed.wait_while_for(&mut jobs, is_running, ANSWER_WITHIN);
-        let Some(job) = jobs.get_mut(path) else { return Ok(Progress::Running) };
+        let Some(job) = jobs.get_mut(path) else { return Ok(in_progress) };
         job.asked_at = Some(Instant::now());
-        let Some(result) = job.result.take() else { return Ok(Progress::Running) };
+        let result = match job.result.take() {
+            None => return Ok(in_progress),
+            Some(Ok(draft)) => Ok(draft),
+            Some(Err(Failure::Other(error))) => Err(error),
+            Some(Err(Failure::TooSlow { message, since })) => {
+                job.result = Some(Err(Failure::TooSlow { message: message.clone(), since }));
+                return Err(io::Error::other(message));
+            }
+        };
 
         jobs.remove(path);
         drop(jobs);
-        let Draft { dir, copied: Copied { has_reflinks, omissions } } = result?;
+        let Draft { dir, omissions, done } = result?;
         omissions.save(state, path)?;
-        target.commit(&dir)?;
-        Ok(Progress::Done { has_reflinks })
+        target.commit_below(&dir, COPY_DIR).map(|()| done)
     }
 
     /// Prepares the removal of `path`. Returns `false` while it is being copied, or a copy to it is still stopping.
@@ -149,45 +179,11 @@ impl Copies {
         self.lock().get(path).and_then(|job| job.asked_at).is_some_and(|at| at.elapsed() < ABANDONED_AFTER)
     }
 
-    fn run(&self, state: &Path, source: &Path, path: &Path) {
-        let chore = Chore::begin(Kind::Copy, path);
-        let result = self.copy(state, source, path, &chore);
-        if result.is_err() {
-            // The error is that of the copy. Its record stays until nothing is left.
-            let _ = VolumeDir::at(path).and_then(|target| target.erase_leftovers());
-        }
-
+    fn end(&self, path: &Path, result: Result<Draft, Failure>) {
         if let Some(job) = self.lock().get_mut(path) {
             job.result = Some(result);
         }
         self.changed.notify_all();
-    }
-
-    fn copy(&self, state: &Path, source: &Path, path: &Path, chore: &Chore) -> io::Result<Draft> {
-        if path.starts_with(source) {
-            return Err(io::Error::other("the copy would be inside its source: change the pathPattern"));
-        }
-        let source = VolumeDir::at(source)?;
-        let from = source.open()?;
-        let draft = VolumeDir::at(path)?.new_draft()?;
-
-        let go_on = |bytes: u64| {
-            if !self.is_awaited(path) {
-                return Err(io::Error::other("the copy was cancelled"));
-            }
-            check_not_stopped(chore)?;
-            make_room(state, &draft, bytes)
-        };
-        // The draft is new, so it has the present time of the file system's clock.
-        let settled_before = settle(&from, draft.as_file().metadata()?.ctime())?;
-        let copied = copy_tree(&from, &draft, &go_on)?;
-        if !copied.has_reflinks {
-            compare_contents(&from, &draft, settled_before, &|| go_on(0))?;
-        }
-
-        // To the copy, an erasure looks like a pod that removes its files.
-        source.confirm(&from)?;
-        Ok(Draft { dir: draft, copied })
     }
 
     fn in_use(&self) -> MutexGuard<'_, Vec<PathBuf>> {
@@ -196,6 +192,18 @@ impl Copies {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PathBuf, Job>> {
         self.jobs.lock()
+    }
+}
+
+impl Job {
+    fn new(request: &LocalVolume) -> Self {
+        let source = PathBuf::from(&request.source);
+        Self { source, busy_claim: request.busy_claim.clone(), asked_at: Some(Instant::now()), result: None }
+    }
+
+    fn deserves_retry(&self, request: &LocalVolume) -> bool {
+        let Some(Err(Failure::TooSlow { since, .. })) = &self.result else { return false };
+        self.busy_claim != request.busy_claim || since.elapsed() >= TOO_SLOW_PAUSE
     }
 }
 
@@ -238,62 +246,4 @@ pub(super) fn reserve_on(dir: &Path, disk: &Disk) -> Size {
     let inodes = floor.inodes.saturating_add((disk.inodes / 100).min(MARGIN_MAX.inodes));
     // Btrfs counts no inodes.
     Size { bytes, inodes: if disk.inodes == 0 { 0 } else { inodes } }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-    use crate::volume_dir::id_of;
-
-    fn draft_of(path: &Path) -> PathBuf {
-        path.with_file_name(format!(".copy-{}", id_of(path)))
-    }
-
-    fn finish(copies: &Arc<Copies>, source: &Path, path: &Path) -> io::Result<()> {
-        let state = tempfile::tempdir()?;
-        while copies.advance(state.path(), source, path)? == Progress::Running {}
-        Ok(())
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_copy_starts_over_after_a_crash_and_is_not_made_twice() {
-        let dir = tempfile::tempdir().unwrap();
-        let [source, path] = ["source", "copy"].map(|name| dir.path().join(name));
-        for (dir, file) in [(&source, "data"), (&draft_of(&path), "half")] {
-            fs::create_dir(dir).unwrap();
-            fs::write(dir.join(file), "monday").unwrap();
-        }
-
-        finish(&Arc::default(), &source, &path).unwrap();
-        fs::write(source.join("data"), "tuesday").unwrap();
-        finish(&Arc::default(), &source, &path).unwrap();
-
-        assert_eq!(fs::read(path.join("data")).unwrap(), b"monday");
-        assert!(!path.join("half").exists() && !draft_of(&path).exists());
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_missing_source_does_not_yield_an_empty_volume() {
-        let dir = tempfile::tempdir().unwrap();
-        assert!(finish(&Arc::default(), &dir.path().join("gone"), &dir.path().join("copy")).is_err());
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
-    }
-
-    #[test]
-    fn neither_side_is_removed_while_the_copy_runs() {
-        let copies = Copies::default();
-        copies.lock().insert(
-            "/absent/copy".into(),
-            Job { source: "/absent/a".into(), asked_at: Some(Instant::now()), result: None },
-        );
-        assert!(!copies.release(Path::new("/absent/a")).unwrap());
-        assert!(copies.release(Path::new("/absent/b")).unwrap());
-
-        for _ in 0..2 {
-            assert!(!copies.release(Path::new("/absent/copy")).unwrap());
-        }
-        assert!(!copies.is_awaited(Path::new("/absent/copy")));
-    }
 }

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::copies::{check_room, missing_bytes};
 use crate::disk::{Disk, Size, size_of};
+use crate::operations::NOT_ERASED;
 use crate::quota::Projects;
 use crate::volume_dir::{VolumeDir, id_of, if_exists};
 use crate::{blocking, mounts, operations, provision, quota};
@@ -33,6 +34,8 @@ const KEPT_SECONDS: u64 = 24 * 3600;
 const SHORT_AT_PERCENT: u64 = 90;
 /// The leader repeats a release every few seconds.
 const RELEASE_LIFETIME: Duration = Duration::from_secs(30);
+/// A failed erasure is repeated several times within this.
+const FAULT_LIFETIME: Duration = Duration::from_secs(90);
 /// How often the time that has passed is written. A restart forgets the rest, so it only lengthens the day.
 const COUNT_PERIOD: Duration = Duration::from_secs(600);
 
@@ -91,7 +94,7 @@ pub(crate) fn retire(state: &Path, path: &Path, volume: &str, replacement: &Repl
         return Err(io::Error::other(format!("something is mounted in {}", path.display())));
     }
 
-    let bytes = size_of(path).bytes;
+    let bytes = size_of(&path.canonicalize()?).bytes;
     let directory = OldDirectory {
         path: path.display().to_string(),
         volume: volume.into(),
@@ -128,6 +131,11 @@ pub(crate) fn list(state: &Path, path: &Path) -> io::Result<Vec<OldDirectory>> {
     all.retain(|record| record.deleted.is_none());
     all.retain(|record| record.is_present() && near.is_none_or(|near| shares_disk(record.parent(), near)));
     Ok(all.into_iter().map(|record| record.directory).collect())
+}
+
+/// Returns the paths of all, also those of deleted volumes. Blocks.
+pub(crate) fn paths(state: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(records(state)?.iter().filter(|record| record.is_present()).map(|record| record.path().to_owned()).collect())
 }
 
 /// Withdraws the permission to erase the old directory that is `path` or contains it. Blocks.
@@ -277,14 +285,26 @@ fn is_released(state: &Path, record: &Record) -> bool {
 fn erase(state: &Path, record: &Record) -> io::Result<()> {
     let path = record.path();
     if record.is_present() {
-        if mounts::has_mounts_below(path)? {
-            return Err(io::Error::other(format!("something is mounted in {}", path.display())));
+        let shown = record.directory.plain_path();
+        let erased = erase_files(state, path);
+        match &erased {
+            // Nothing repeats an early erasure once the disk has room again.
+            Err(error) if record.is_present() => NOT_ERASED.raise_for(&shown, &error.to_string(), FAULT_LIFETIME),
+            // The sweep of `operations` reports what is left under another name.
+            Err(_) | Ok(()) => NOT_ERASED.clear(&shown),
         }
-        // A full disk must not prevent an erasure.
-        let _ = operations::begin(state, path);
-        provision::erase(state, path)?;
+        erased?;
     }
     forget(state, record)
+}
+
+fn erase_files(state: &Path, path: &Path) -> io::Result<()> {
+    if mounts::has_mounts_below(path)? {
+        return Err(io::Error::other("something is mounted in it"));
+    }
+    // A full disk must not prevent an erasure.
+    let _ = operations::begin(state, path);
+    provision::erase(state, path)
 }
 
 /// Otherwise a new volume at `from` would be charged for the files that have moved.

@@ -3,8 +3,7 @@
 //! The provisioner repeats a request until it is done, but a restore or a forced deletion can take its object away. The
 //! node then finishes the erasure, or undoes the copy, on its own. It never touches a directory that has its own name.
 
-use std::collections::HashSet;
-use std::fs;
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,47 +12,43 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::blocking;
 use super::copies::Copies;
+use super::path_records::PathRecords;
 use super::quota::{self, Projects};
-use super::volume_dir::{VolumeDir, id_of, if_exists};
+use super::volume_dir::{VolumeDir, id_of};
 use crate::context::Context;
 use skiff_base::health::Fault;
+use skiff_base::service::Scope;
 
-/// In the kubelet's directory. Each file has the path of a volume.
-const DIR: &str = "volume-operations";
+const RECORDS: PathRecords = PathRecords("volume-operations");
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
-static NOT_ERASED: Fault = Fault::warning(
+pub(crate) static NOT_ERASED: Fault = Fault::warning(
     "VolumeNotErased",
-    "the rest of a deleted volume cannot be erased, and takes space",
-    "Unmount what is mounted in it, and check the disk. The node's log names the path.",
+    "a deleted volume or an old directory cannot be erased, and takes space",
+    "Unmount what is mounted in that directory, clear its flags with `chattr -R -ai`, and check the disk.",
 )
-.after_secs(120);
+.after_secs(30);
 
 /// One operation at a time for a volume's directory.
 pub async fn lock(ctx: &Context, path: &Path) -> OwnedMutexGuard<()> {
-    ctx.volume_locks.lock(&format!("{DIR}/{}", id_of(path))).await
+    ctx.volume_locks.lock(&format!("{}/{}", RECORDS.0, id_of(path))).await
 }
 
 pub(super) fn begin(state: &Path, path: &Path) -> io::Result<()> {
-    let file = record_of(state, path);
-    if file.exists() {
-        return Ok(());
-    }
-    skiff_base::fs::private_dir(&state.join(DIR))
-        .and_then(|()| skiff_base::fs::write_atomic(&file, path.as_os_str().as_encoded_bytes(), 0o600))
-        .map_err(|error| error.into_parts().2)
+    RECORDS.add(state, path)
 }
 
 pub(super) fn end(state: &Path, path: &Path) -> io::Result<()> {
-    if_exists(fs::remove_file(record_of(state, path))).map(drop)
+    RECORDS.remove(state, path)
 }
 
 pub async fn run(ctx: &Context) {
     let state = &ctx.paths.kubelet;
-    futures_util::future::join3(
+    futures_util::future::join4(
         run_sweeps(ctx),
         super::old_directories::run(state),
         super::old_directories::deleted::run(state),
+        super::closed::sweep::run(ctx),
     )
     .await;
 }
@@ -64,32 +59,31 @@ pub async fn sweep_now(ctx: &Context) {
 }
 
 async fn run_sweeps(ctx: &Context) {
-    let mut logged = HashSet::new();
+    let mut reported: HashMap<String, String> = HashMap::new();
     loop {
         let errors = sweep(ctx).await;
-        for error in errors.difference(&logged) {
-            tracing::warn!(
-                error,
-                "cannot erase the rest of a deleted volume or a cancelled copy, in `.erase-*` beside this path; \
-                 retrying each minute. Unmount what is mounted in it, and check the disk"
-            );
+        for (dir, error) in &errors {
+            if reported.get(dir) != Some(error) {
+                tracing::warn!(dir, error, "cannot erase the rest of a deleted volume or a cancelled copy; retrying");
+            }
+            NOT_ERASED.raise(dir, error);
         }
-        NOT_ERASED.set("", (!errors.is_empty()).then_some(""));
-        logged = errors;
+        reported.keys().filter(|dir| !errors.contains_key(*dir)).for_each(|dir| NOT_ERASED.clear(dir));
+        reported = errors;
         tokio::time::sleep(SWEEP_PERIOD).await;
     }
 }
 
-/// Returns the messages of its failures.
-async fn sweep(ctx: &Context) -> HashSet<String> {
+/// Returns the error for each directory that stays.
+async fn sweep(ctx: &Context) -> HashMap<String, String> {
     ctx.volume_mirrors.expire();
     ctx.volume_mirrors.end_stopped();
-    let paths = match blocking(&ctx.paths.kubelet, recorded).await {
+    let paths = match blocking(&ctx.paths.kubelet, |state| RECORDS.all(state)).await {
         Ok(paths) => paths,
-        Err(error) => return [error.to_string()].into(),
+        Err(error) => return [(String::new(), error.to_string())].into(),
     };
 
-    let mut errors = HashSet::new();
+    let mut errors = HashMap::new();
     for path in paths {
         let alone = lock(ctx, &path).await;
         if ctx.volume_mirrors.is_awaited(&path) {
@@ -97,11 +91,12 @@ async fn sweep(ctx: &Context) -> HashSet<String> {
         }
         let state = ctx.paths.kubelet.clone();
         let copies = ctx.volume_copies.clone();
-        let settled = blocking(&path, move |path| {
+        let failure = Scope::blocking(move || {
             let _alone = alone;
-            settle(&state, path, &copies)
+            let error = settle(&state, &path, &copies).err()?;
+            Some((rest_of(&path).display().to_string(), error.to_string()))
         });
-        errors.extend(settled.await.err().map(|error| error.to_string()));
+        errors.extend(failure.await);
     }
     errors
 }
@@ -120,23 +115,15 @@ fn settle(state: &Path, path: &Path, copies: &Copies) -> io::Result<()> {
     end(state, path)
 }
 
-fn recorded(state: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for entry in if_exists(fs::read_dir(state.join(DIR)))?.into_iter().flatten() {
-        let file = entry?.path();
-        let path = if_exists(fs::read(&file))?.map(|bytes| PathBuf::from(&*String::from_utf8_lossy(&bytes)));
-        // The name is a checksum too.
-        paths.extend(path.filter(|path| record_of(state, path) == file));
-    }
-    Ok(paths)
-}
-
-fn record_of(state: &Path, path: &Path) -> PathBuf {
-    state.join(DIR).join(id_of(path))
+/// Names the directory in which the failed erasure of `path` has left files. Blocks.
+fn rest_of(path: &Path) -> PathBuf {
+    VolumeDir::at(path).and_then(|volume| volume.trash()).unwrap_or_else(|_| path.components().collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -149,11 +136,11 @@ mod tests {
         }
         begin(state.path(), &path).unwrap();
 
-        for path in recorded(state.path()).unwrap() {
+        for path in RECORDS.all(state.path()).unwrap() {
             settle(state.path(), &path, &Copies::default()).unwrap();
         }
 
         assert_eq!(fs::read_dir(base.path()).unwrap().count(), 1);
-        assert!(path.join("data").exists() && recorded(state.path()).unwrap().is_empty());
+        assert!(path.join("data").exists() && RECORDS.all(state.path()).unwrap().is_empty());
     }
 }

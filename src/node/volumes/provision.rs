@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use super::copies::{Copies, Progress};
+use super::copies::Copies;
 use super::deletions::Deletion;
 use super::quota::{self, Projects};
 use super::volume_dir::{VolumeDir, base_of, if_exists};
-use super::{mount_points, old_directories, omissions, operations};
+use super::{closed, mount_points, old_directories, omissions, operations};
 use skiff_base::beneath::Dir;
 use skiff_client::volumes::local::LISTED_MAX;
 use skiff_object::Quantity;
@@ -57,14 +57,18 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
         Action::Copy => {
             let from = checked(&request.source, 2)?;
             let failed = |source| ProvisionError::Io { what: "copy", path: from.clone(), source };
-            create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path), request)?;
+            create_closed_parent(&prepare_base(request, &path)?, &path, request)?;
 
             operations::begin(state, marked).map_err(failed)?;
-            match copies.advance(state, request.source.as_ref(), marked).map_err(failed)? {
-                Progress::Running => return Ok(in_progress),
-                Progress::Done { has_reflinks } => done.has_reflinks = has_reflinks,
+            done = copies.advance(state, request).map_err(failed)?;
+            if done.is_in_progress {
+                return Ok(done);
             }
             operations::end(state, marked).map_err(failed)?;
+        }
+        Action::Close => {
+            let failed = |source| ProvisionError::Io { what: "close", path: path.clone(), source };
+            return closed::sweep::watch(state, marked).map(|()| done).map_err(failed);
         }
         Action::Expand => check_space(outside_of_quota(&path), request.bytes)?,
         Action::Delete => {
@@ -109,6 +113,7 @@ pub(super) fn erase(state: &Path, marked: &Path) -> io::Result<()> {
     super::mirror::fence::remove(state, marked)?;
     omissions::remove(state, marked)?;
     mount_points::forget(state, marked)?;
+    closed::sweep::forget(state, marked)?;
     quota::release(&marked.components().collect::<PathBuf>(), &Projects::in_dir(state));
     operations::end(state, marked)
 }
@@ -124,7 +129,7 @@ pub fn list(dirs: &[PathBuf]) -> Result<Vec<String>, ProvisionError> {
                 return Ok(paths);
             }
             let entry = entry.map_err(failed)?;
-            if entry.file_type().map_err(failed)?.is_dir() {
+            if entry.file_type().map_err(failed)?.is_dir() || closed::is_link(&entry.path()) {
                 paths.push(entry.path().display().to_string());
             }
         }
@@ -138,7 +143,7 @@ pub(super) fn create_parent(marked: &str) -> Result<(), ProvisionError> {
     let parent = path.parent().unwrap_or(&path);
     let base = base_of(marked.as_ref()).unwrap_or(parent).display().to_string();
     let request = LocalVolume { base, ..LocalVolume::new(Action::Create, marked.to_owned()) };
-    create_dirs(&prepare_base(&request, &path)?, parent, &request).map(drop)
+    create_closed_parent(&prepare_base(&request, &path)?, &path, &request)
 }
 
 /// Records the disk of a volume that was restored or moved, and limits its size. As for a new one, a limit that cannot be
@@ -177,7 +182,8 @@ pub(super) fn checked(path: &str, depth: usize) -> Result<PathBuf, ProvisionErro
 /// Creates the base directory if it is missing, accessible only to root because volumes are world-writable.
 fn create_base(base: &Path) -> Result<(), ProvisionError> {
     if base.is_dir() {
-        return close_base(base).map_err(|source| ProvisionError::Io { what: "close", path: base.to_owned(), source });
+        let closed = base.canonicalize().and_then(|base| closed::close_if_own(&Dir::open(&base)?, None));
+        return closed.map(drop).map_err(|source| ProvisionError::Io { what: "close", path: base.to_owned(), source });
     }
     let missing = base.ancestors().take_while(|dir| !dir.exists()).count();
     let sync = |()| base.ancestors().skip(1).take(missing).try_for_each(|dir| fs::File::open(dir)?.sync_all());
@@ -192,28 +198,6 @@ fn create_base(base: &Path) -> Result<(), ProvisionError> {
             Err(ProvisionError::NoDirectory { path: base.to_owned() })
         }
         Err(source) => Err(ProvisionError::Io { what: "create", path: base.to_owned(), source }),
-    }
-}
-
-/// Takes the access of other users from a base of root that holds nothing but volumes, such as a freshly mounted disk.
-fn close_base(base: &Path) -> io::Result<()> {
-    let meta = base.metadata()?;
-    if meta.mode() & 0o077 == 0 || meta.uid() != 0 {
-        return Ok(());
-    }
-    const OWN: [&str; 6] = ["pvc-", ".snapshots", ".copy-", ".erase-", ".deleted-", "lost+found"];
-    for entry in fs::read_dir(base)? {
-        let name = entry?.file_name();
-        if !OWN.iter().any(|own| name.as_encoded_bytes().starts_with(own.as_bytes())) {
-            return Ok(());
-        }
-    }
-    match fs::set_permissions(base, fs::Permissions::from_mode(meta.mode() & !0o077)) {
-        // FAT and some shares have no modes, and a read-only file system gets its own message.
-        Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
-            Ok(())
-        }
-        closed => closed,
     }
 }
 
@@ -261,7 +245,8 @@ fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), 
             .map_err(|_| ProvisionError::Number { name: "permissions", value: text.to_owned() })?,
     };
 
-    let dir = create_dirs(base, path, request)?;
+    create_closed_parent(base, path, request)?;
+    let dir = VolumeDir::at(request.path.as_ref()).and_then(|volume| volume.create()).map_err(failed("create"))?;
     // An existing directory with data keeps its owner and permissions.
     if fs::read_dir(dir.handle()).map_err(failed("read"))?.next().is_some() {
         return Ok(());
@@ -271,6 +256,21 @@ fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), 
         fchown(&dir, user, group).map_err(failed("set the owner of"))?;
     }
     dir.as_file().sync_all().map_err(failed("sync"))
+}
+
+/// Creates the directories above the volume at `path`, so that no other user of the node will reach it.
+fn create_closed_parent(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), ProvisionError> {
+    let above = path.parent().unwrap_or(path);
+    let parent = create_dirs(base, above, request)?;
+    let failed = |source| ProvisionError::Io { what: "keep other users from", path: above.to_owned(), source };
+
+    let entry = parent.at(path.file_name().unwrap_or_default()).map_err(failed)?;
+    match fs::symlink_metadata(&entry) {
+        // A `pathPattern` may lead to a directory that has other users.
+        Ok(meta) if meta.is_dir() => Ok(()),
+        Ok(_) if !closed::is_link(&entry) => Err(ProvisionError::NoDirectory { path: path.to_owned() }),
+        _ => closed::prepare(&parent, None).map_err(failed),
+    }
 }
 
 /// Durably: the PersistentVolume that names the directory survives a power cut too.
@@ -283,14 +283,14 @@ fn create_dirs(base: &Path, path: &Path, request: &LocalVolume) -> Result<Dir, P
     for step in path.components().skip(base.components().count()) {
         reached.push(step);
         let entry = dir.at(step).map_err(failed("create"))?;
-        if fs::symlink_metadata(&entry).is_ok_and(|meta| !meta.is_dir()) {
+        if fs::symlink_metadata(&entry).is_ok_and(|meta| !meta.is_dir()) && !closed::is_link(&entry) {
             return Err(ProvisionError::NoDirectory { path: reached });
         }
 
         let mode = if reached == Path::new(&request.base) { 0o700 } else { 0o777 };
         fs::DirBuilder::new().recursive(true).mode(mode).create(&entry).map_err(failed("create"))?;
         dir.as_file().sync_all().map_err(failed("sync"))?;
-        dir = dir.enter(step).map_err(failed("create"))?;
+        dir = closed::enter(&dir, step.as_os_str()).map_err(failed("create"))?;
     }
     Ok(dir)
 }
@@ -306,6 +306,7 @@ mod tests {
     fn request(action: Action, base: &Path, name: &str) -> LocalVolume {
         LocalVolume {
             keep_as: None,
+            busy_claim: None,
             action,
             path: base.join(name).display().to_string(),
             base: base.display().to_string(),

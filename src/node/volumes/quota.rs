@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use crate::syscalls;
+use crate::volume_dir::VolumeDir;
 use skiff_base::beneath::{Dir, Visit};
 use skiff_base::fs::{self, FileError};
 use skiff_base::mounts;
@@ -77,7 +78,10 @@ pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaEr
     set_limit(&mount, project, bytes)?;
 
     let assign = |dir: Dir| for_each_file(&dir, &mut |file| syscalls::set_project(file, project));
-    Dir::open(path).and_then(assign).map_err(|source| QuotaError::Assign { path: path.to_owned(), source })
+    VolumeDir::at(path)
+        .and_then(|volume| volume.open())
+        .and_then(assign)
+        .map_err(|source| QuotaError::Assign { path: path.to_owned(), source })
 }
 
 /// Changes the limit of a directory that has one.

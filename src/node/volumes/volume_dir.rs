@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
+use crate::closed;
 use skiff_base::beneath::Dir;
 use skiff_base::hex::hex;
 use skiff_client::volumes::local::BASE_END;
@@ -21,6 +22,8 @@ const ERASE_DEPTH_MAX: usize = 256;
 /// It need not exist, but its parent does.
 pub(super) struct VolumeDir {
     parent: Dir,
+    /// The parent in its path, if `parent` is the [`closed`] subdirectory of that.
+    links: Option<Dir>,
     name: PathBuf,
     draft: String,
     trash: String,
@@ -37,16 +40,27 @@ pub(super) fn base_of(path: &Path) -> Option<&Path> {
     path.to_str()?.rsplit_once(BASE_END).map(|(base, _)| Path::new(base))
 }
 
-impl VolumeDir {
-    /// Follows no link below the base: with a `pathPattern`, the path may lead through a volume that a pod writes.
-    pub fn at(path: &Path) -> io::Result<Self> {
-        let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
-        let base = base_of(path).unwrap_or(parent);
-        let below = parent.strip_prefix(base).map_err(io::Error::other)?;
-        let parent = Dir::open(&base.canonicalize()?)?.enter(below)?;
+/// Follows no link below the base: with a `pathPattern`, the path may lead through a volume that a pod writes.
+pub(super) fn parent_of(path: &Path) -> io::Result<Dir> {
+    let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    let base = base_of(path).unwrap_or(parent);
+    let mut below = parent.strip_prefix(base).map_err(io::Error::other)?.iter();
+    below.try_fold(Dir::open(&base.canonicalize()?)?, |dir, step| closed::enter(&dir, step))
+}
 
+impl VolumeDir {
+    pub fn at(path: &Path) -> io::Result<Self> {
+        let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         let id = id_of(path);
-        Ok(Self { parent, name: name.into(), draft: format!(".copy-{id}"), trash: format!(".erase-{id}") })
+        let (draft, trash) = (format!(".copy-{id}"), format!(".erase-{id}"));
+        let in_place = Self { parent: parent_of(path)?, links: None, name: name.into(), draft, trash };
+
+        match closed::private_in(&in_place.parent)? {
+            Some(private) if !in_place.stays_out_of(&private)? => {
+                Ok(Self { parent: private, links: Some(in_place.parent), ..in_place })
+            }
+            _ => Ok(in_place),
+        }
     }
 
     /// `None` if its parent does not exist.
@@ -60,6 +74,18 @@ impl VolumeDir {
 
     pub fn exists(&self) -> io::Result<bool> {
         Ok(if_exists(self.open())?.is_some())
+    }
+
+    /// Creates it empty, unless it exists.
+    pub fn create(&self) -> io::Result<Dir> {
+        fs::DirBuilder::new().recursive(true).create(self.parent.at(&self.name)?)?;
+        self.sync()?;
+        self.open()
+    }
+
+    /// Where its files are while it is being erased.
+    pub fn trash(&self) -> io::Result<PathBuf> {
+        Ok(fs::read_link(self.parent.handle())?.join(&self.trash))
     }
 
     /// Fails unless `opened` still has this name, which proves that no erasure of it has begun.
@@ -76,20 +102,30 @@ impl VolumeDir {
 
     /// Gives a complete draft its name.
     pub fn commit(&self, draft: &Dir) -> io::Result<()> {
-        // On a shared file system, another node may have started over.
-        confirm_same(&self.parent.enter(&self.draft)?, draft)?;
+        self.confirm_draft(draft)?;
         fs::rename(self.parent.at(&self.draft)?, self.parent.at(&self.name)?)?;
         self.sync()
+    }
+
+    /// Gives its name to the complete copy `below` the draft.
+    pub fn commit_below(&self, draft: &Dir, below: &str) -> io::Result<()> {
+        self.confirm_draft(draft)?;
+        fs::rename(draft.at(below)?, self.parent.at(&self.name)?)?;
+        self.sync()?;
+        self.erase_leftovers()
     }
 
     /// Gives the directory another name beside its own.
     pub fn rename(&self, name: &OsStr) -> io::Result<()> {
         fs::rename(self.parent.at(&self.name)?, self.parent.at(name)?)?;
-        self.sync()
+        self.sync()?;
+        self.update_link(name)
     }
 
+    /// Makes it durable that its path leads to it, or to nothing.
     pub fn sync(&self) -> io::Result<()> {
-        self.parent.as_file().sync_all()
+        self.parent.as_file().sync_all()?;
+        self.update_link(self.name.as_ref())
     }
 
     /// Succeeds only when nothing is left under any of its names, also after a power cut.
@@ -102,6 +138,25 @@ impl VolumeDir {
     pub fn erase_leftovers(&self) -> io::Result<()> {
         erase_in_place(&self.parent, self.trash.as_ref(), 0)?;
         self.discard(self.draft.as_ref())
+    }
+
+    fn update_link(&self, name: &OsStr) -> io::Result<()> {
+        self.links.as_ref().map_or(Ok(()), |links| closed::update_link(links, &self.parent, name))
+    }
+
+    /// Whether it has been at its path since before there was `private`, under any of its names.
+    fn stays_out_of(&self, private: &Dir) -> io::Result<bool> {
+        let has = |dir: &Dir, name: &Path| {
+            let path = dir.at(name)?;
+            Ok::<_, io::Error>(if_exists(fs::symlink_metadata(&path))?.is_some() && !closed::is_link(&path))
+        };
+        let has_leftovers = has(&self.parent, self.draft.as_ref())? || has(&self.parent, self.trash.as_ref())?;
+        Ok(has(&self.parent, &self.name)? || (has_leftovers && !has(private, &self.name)?))
+    }
+
+    /// On a shared file system, another node may have started over.
+    fn confirm_draft(&self, draft: &Dir) -> io::Result<()> {
+        confirm_same(&self.parent.enter(&self.draft)?, draft)
     }
 
     fn discard(&self, name: &OsStr) -> io::Result<()> {

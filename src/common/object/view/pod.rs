@@ -67,6 +67,7 @@ fields! {
 
     ClaimVolume {
         claim_name: String,
+        read_only: bool,
     }
 
     PodStatus {

@@ -5,6 +5,7 @@
 //! selected. This file does the IO; [`volume`], [`reclaim`], [`snapshot`], [`config`] and [`pattern`] decide.
 
 mod adoption;
+mod closing;
 mod config;
 mod old_directories;
 mod orphans;
@@ -15,6 +16,7 @@ mod restore;
 mod snapshot;
 mod snapshotter;
 pub(crate) mod sources;
+mod visits;
 mod volume;
 
 use std::collections::HashMap;
@@ -29,6 +31,7 @@ use serde::de::DeserializeOwned;
 
 use self::adoption::DIRECTORY_ADOPTED;
 use self::config::Config;
+use self::visits::Errand;
 use crate::runtime::plan::reference;
 use crate::volumes::reclaim::PROTECTION as VOLUME_PROTECTION;
 use skiff_base::backoff::Backoff;
@@ -129,8 +132,10 @@ pub fn start(
         usual,
         restore_events: Mutex::default(),
     });
-    let reporter = provisioner.clone();
-    scope.supervise("local-path orphans", move || reporter.clone().report_orphans());
+    for (name, errand) in [("local-path orphans", Errand::ReportOrphans), ("local-path access", Errand::CloseVolumes)] {
+        let visitor = provisioner.clone();
+        scope.supervise(name, move || visitor.clone().visit_nodes(errand));
+    }
     let settler = provisioner.clone();
     scope.supervise("local-path old directories", move || settler.clone().settle_old_directories());
     scope.supervise("local-path", move || provisioner.clone().run());
@@ -330,7 +335,8 @@ impl Provisioner {
             Ok(done) => done,
             Err(status) => {
                 let failure = failed(&format!("node {}: {}", new.node, status.message));
-                if status.code() == REFUSED {
+                // No other node has the source of a copy.
+                if status.code() == REFUSED && new.request.source.is_empty() {
                     self.choose_another_node(claim).await;
                 }
                 return Err(failure);
@@ -357,13 +363,7 @@ impl Provisioner {
         if let Some(backup) = restore::backup_of(claim) {
             message.push_str(&format!(" from VolumeBackup {backup:?}"));
         } else if let Some(source) = claim.data_source().filter(|_| new.request.action == Action::Copy) {
-            let is_live = source.api_group.is_empty() && snapshot::is_in_use(snap, claim.namespace(), &source.name);
-            message.push_str(&format!(
-                " from {} {:?} {}",
-                source.kind,
-                source.name,
-                snapshot::describe(&done, is_live)
-            ));
+            message.push_str(&format!(" from {} {:?} {}", source.kind, source.name, snapshot::describe(&done)));
         }
         if !done.unlimited.is_empty() {
             message.push_str(&format!("; its size is not enforced: {}", done.unlimited));

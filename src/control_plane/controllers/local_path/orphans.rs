@@ -1,29 +1,20 @@
 //! Reports the directories of volumes and snapshots that have no object, as the newest ones after a restore.
 //!
-//! It erases none of them. A node is examined when it becomes ready, by each new leader, and hourly, as Events expire.
+//! It erases none of them. The hourly [visit](super::visits) renews the Event before it expires.
 
 use std::cell::LazyCell;
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
+use super::visits::TIMEOUT;
 use super::{Failure, Provisioner, reclaim, snapshot, volume};
 use crate::shared::unlisted;
-use skiff_base::backoff::Backoff;
-use skiff_base::work_queue::WorkQueue;
 use skiff_client::volumes::local::{PROVISIONER, SNAPSHOT_CONTENT, path_of};
 use skiff_client::{EventType, ObjectView, Snapshot};
+use skiff_object::TreePath;
 use skiff_object::kind::NODE;
 use skiff_object::view::{Node, PersistentVolume, StorageClass};
-use skiff_object::{Key, TreePath};
 use skiff_volume_api::relocation;
 
-const PERIOD: Duration = Duration::from_secs(3600);
-/// Lets the agents connect to a server that has just started.
-const DELAY: Duration = Duration::from_secs(5);
-const RETRY: Backoff = Backoff::new(DELAY, PERIOD);
-const TIMEOUT: Duration = Duration::from_secs(10);
 const DIRS_PER_REQUEST: usize = 64;
 const PATHS_IN_EVENT_MAX: usize = 4;
 const REMEDY: &str = "To use one, create a local PersistentVolume with its path, or a VolumeSnapshotContent with the \
@@ -37,41 +28,7 @@ struct Findings {
 }
 
 impl Provisioner {
-    pub(super) async fn report_orphans(self: Arc<Self>) -> Result<(), !> {
-        self.cache.synced().await;
-        let mut changes = self.cache.subscribe(&[&NODE]);
-        let mut queue = WorkQueue::default();
-        let mut failures: HashMap<Key, u32> = HashMap::new();
-        loop {
-            if let Some(key) = queue.pop(self.cache.elapsed()) {
-                queue.done(&key);
-                let count = failures.remove(&key).unwrap_or_default() + 1;
-                let Some(node) = self.cache.snapshot().get::<Node>(&key).filter(|node| node.is_ready()) else {
-                    continue;
-                };
-
-                let mut pause = PERIOD;
-                if let Err(Failure::Error(why)) = self.examine(&node).await {
-                    tracing::debug!(node = node.name(), why, "cannot list local volumes; retrying");
-                    failures.insert(key.clone(), count);
-                    pause = RETRY.delay(count);
-                }
-                queue.add_at(key, self.cache.elapsed() + pause);
-                continue;
-            }
-
-            let timer = queue.next_timer().map_or(PERIOD, |at| at.saturating_sub(self.cache.elapsed()));
-            if let Ok(changes) = tokio::time::timeout(timer, changes.next()).await {
-                for (key, change) in &changes {
-                    if super::has_become_ready(change) {
-                        queue.add_at(key.clone(), self.cache.elapsed() + DELAY);
-                    }
-                }
-            }
-        }
-    }
-
-    async fn examine(&self, node: &ObjectView<Node>) -> Result<(), Failure> {
+    pub(super) async fn report_orphans(&self, node: &ObjectView<Node>) -> Result<(), Failure> {
         let old = self.old_directories(node.name()).await?;
         let mut orphans = self.find_orphans(node.name()).await?;
         orphans.retain(|path| !old.iter().any(|old| Path::new(&old.path).starts_with(path)));

@@ -9,13 +9,14 @@
 
 use std::path::Path;
 
+use super::volume::ERASE_IMMEDIATELY;
 use super::{reclaim, sources, volume};
 use crate::shared::unlisted;
 use skiff_client::Snapshot;
-use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{
     self, PROVISIONER, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, SnapshotHandle, SourceError, VOLUME_SNAPSHOT,
 };
+use skiff_client::volumes::{PROVISIONED_BY, Volume};
 use skiff_object::local_volume::{Action, Done, LocalVolume};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, PersistentVolume};
@@ -48,13 +49,12 @@ pub enum Step {
     SetStatus(ObjectRef, Tree),
     /// Reports an error in the status, and tries again.
     Fail(ObjectRef, String),
-    /// Sets the status afterwards. `is_live`: a pod may be writing.
+    /// Sets the status afterwards.
     Copy {
         content: ObjectRef,
         node: String,
         request: LocalVolume,
         status: Tree,
-        is_live: bool,
     },
     DeleteContent(ObjectRef),
     /// Erases the copy, if any, and then updates the content, if the API server confirms that its snapshot is gone.
@@ -80,20 +80,10 @@ pub fn snapshot_key(content: &Tree) -> Key {
     VOLUME_SNAPSHOT.key(content.text("spec.volumeSnapshotRef.namespace"), content.text("spec.volumeSnapshotRef.name"))
 }
 
-pub fn is_in_use(snap: &Snapshot, namespace: &str, claim: &str) -> bool {
-    snap.pods_with_claim(namespace, claim).iter().any(|pod| pod.is_scheduled() && !pod.is_terminal())
-}
-
-/// How a copy was made, and what that means for its consistency.
-pub fn describe(done: &Done, is_live: bool) -> &'static str {
-    match (done.has_reflinks, is_live) {
-        (true, false) => "with reflinks",
-        (false, false) => "by copying",
-        (true, true) => {
-            "with reflinks while a pod had it mounted: each file is consistent, but not all with each other"
-        }
-        (false, true) => "by copying while a pod had it mounted: files that it wrote meanwhile may be inconsistent",
-    }
+/// How a copy was made.
+pub fn describe(done: &Done) -> String {
+    let method = if done.has_reflinks { "with reflinks" } else { "by copying" };
+    if done.was_frozen { format!("{method}, with a freeze of the pods") } else { method.to_owned() }
 }
 
 pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
@@ -192,7 +182,11 @@ fn take(snap: &Snapshot, snapshot: &ObjectRef, tree: &Tree) -> Step {
     if let Some(class) = &class {
         spec.set("volumeSnapshotClassName", class.text("metadata.name"));
     }
-    let metadata = json!({"name": name, "finalizers": [FINALIZER], "annotations": {LOCATION: handle.to_string()}});
+    let mut metadata = json!({"name": name, "finalizers": [FINALIZER], "annotations": {LOCATION: handle.to_string()}});
+    // The snapshot may outlive the volume and its class.
+    if volume::is_erased_immediately(snap, &volume) {
+        metadata["annotations"][ERASE_IMMEDIATELY] = "true".into();
+    }
     Step::CreateContent(json!({"metadata": metadata, "spec": spec}))
 }
 
@@ -300,15 +294,23 @@ fn node_for(snap: &Snapshot, handle: &SnapshotHandle) -> Option<String> {
 fn copy(snap: &Snapshot, content: &ObjectRef, handle: &SnapshotHandle, mut status: Tree) -> Step {
     let volume = snap.find::<PersistentVolume>("", content.tree().text("spec.source.volumeHandle"));
     let source = volume.as_deref().and_then(local::path_of);
-    let (Some(volume), Some(source), Some(node)) = (volume, source, node_for(snap, handle)) else {
+    let (Some(volume), Some(source), Some(mut node)) = (volume, source, node_for(snap, handle)) else {
         return Step::Fail(content.clone(), "the volume or its node is gone".into());
     };
 
     let base = Path::new(&handle.path).parent().map(|dir| dir.display().to_string()).unwrap_or_default();
-    let request = LocalVolume { base, source, ..LocalVolume::new(Action::Copy, handle.path.clone()) };
-    let is_live = volume.spec.claim_ref.as_ref().is_some_and(|claim| is_in_use(snap, &claim.namespace, &claim.name));
+    let mut request = LocalVolume { base, source, ..LocalVolume::new(Action::Copy, handle.path.clone()) };
+    if let Some(writers) = sources::Writers::of(snap, &volume) {
+        node = match writers.copying_node((!handle.node.is_empty()).then_some(node.as_str())) {
+            Ok(node) => node,
+            Err(why) => {
+                return Step::Fail(content.clone(), format!("cannot copy claim {:?}: {why}", writers.claim.name));
+            }
+        };
+        request.busy_claim = Some(writers.claim);
+    }
     status.set("restoreSize", volume.bytes());
-    Step::Copy { content: content.clone(), node, request, status, is_live }
+    Step::Copy { content: content.clone(), node, request, status }
 }
 
 fn release(snap: &Snapshot, content: &ObjectRef, handle: Option<SnapshotHandle>) -> Step {
@@ -319,7 +321,10 @@ fn release(snap: &Snapshot, content: &ObjectRef, handle: Option<SnapshotHandle>)
         Some(handle) if reclaim::kept_snapshots(snap).iter().any(|other| other.path == handle.path) => None,
         Some(handle) if reclaim::kept_in(snap, &handle.node, &handle.path).is_some() => None,
         Some(handle) => match node_for(snap, &handle) {
-            Some(node) => Some((node, LocalVolume::new(Action::Delete, handle.path))),
+            Some(node) => {
+                let keep_as = successor(snap, content, &handle);
+                Some((node, LocalVolume { keep_as, ..LocalVolume::new(Action::Delete, handle.path) }))
+            }
             None if handle.node.is_empty() => return Step::Fail(content.clone(), "no node is ready".into()),
             None => None,
         },
@@ -330,6 +335,38 @@ fn release(snap: &Snapshot, content: &ObjectRef, handle: Option<SnapshotHandle>)
     Step::Release { content: content.clone(), erase, released }
 }
 
+/// Returns the PersistentVolume that would give a deleted snapshot's files to a claim of the snapshot's name, unless they
+/// are to be erased at once. They may be the last copy of a volume.
+fn successor(snap: &Snapshot, content: &ObjectRef, handle: &SnapshotHandle) -> Option<Tree> {
+    let tree = content.tree();
+    let source = snap.find::<PersistentVolume>("", tree.text("spec.source.volumeHandle"));
+    if content.meta().annotation(ERASE_IMMEDIATELY) == Some("true")
+        || source.is_some_and(|source| volume::is_erased_immediately(snap, &source))
+    {
+        return None;
+    }
+
+    let snapshot = snapshot_key(&tree);
+    // An imported snapshot has no size, and a volume needs one.
+    let size = Quantity::from_bytes(tree.int("status.restoreSize").unwrap_or_default().max(1 << 20));
+    let mut spec = json!({
+        "capacity": {"storage": size.to_string()},
+        "accessModes": ["ReadWriteOnce"],
+        "persistentVolumeReclaimPolicy": "Delete",
+        "storageClassName": "",
+        "claimRef": {"namespace": snapshot.namespace(), "name": snapshot.name()},
+    });
+    let mut annotations = json!({PROVISIONED_BY: PROVISIONER});
+    if handle.node.is_empty() {
+        spec.set("hostPath", json!({"path": handle.path, "type": "Directory"}));
+    } else {
+        spec.set("local", json!({"path": handle.path}));
+        spec.set("nodeAffinity", volume::affinity(snap, &handle.node, ""));
+        annotations[volume::NODE] = handle.node.as_str().into();
+    }
+    Some(json!({"metadata": {"name": content.key().name(), "annotations": annotations}, "spec": spec}))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -338,6 +375,7 @@ mod tests {
 
     const VOLUME: &str = concat!(
         "node n1\n pvc data spec.volumeName=a\n pv a spec.local.path=/srv/a spec.claimRef.uid=pvc-data ",
+        "spec.storageClassName=secret ",
         "annotations=pv.kubernetes.io/provisioned-by:rancher.io/local-path ",
         r#"spec.nodeAffinity.required.nodeSelectorTerms=[{"matchExpressions":[{"key":"x","operator":"DoesNotExist"}]}]"#,
     );
@@ -400,6 +438,22 @@ mod tests {
             other.set(field, value);
             assert!(matches!(next(None, &other), Step::Release { erase: None, .. }), "{field}");
         }
+    }
+
+    #[test]
+    fn a_deleted_snapshot_is_kept_for_a_claim_of_its_name_unless_its_volume_forbade_that() {
+        let kept_for = |more: &str| {
+            let Step::CreateContent(mut content) =
+                next_for_snapshot(&cluster_with(more, Some(&snapshot()), None), &snapshot_key())
+            else {
+                panic!()
+            };
+            content.set("metadata.deletionTimestamp", "2026-01-01T00:00:00Z");
+            let Step::Release { erase: Some((_, request)), .. } = next(None, &content) else { panic!() };
+            request.keep_as.map(|volume| volume.text("spec.claimRef.name").to_owned())
+        };
+        assert_eq!(kept_for("").as_deref(), Some("monday"));
+        assert_eq!(kept_for(&format!("storageclass secret annotations={ERASE_IMMEDIATELY}:true")), None);
     }
 
     #[test]

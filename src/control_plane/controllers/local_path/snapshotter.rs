@@ -31,11 +31,11 @@ impl Provisioner {
             Step::UpdateContent(content) => drop(self.client.update(&SNAPSHOT_CONTENT, content).await?),
             Step::SetStatus(object, status) => self.set_status(&object, status).await?,
             Step::Fail(object, why) => return Err(self.fail(&object, why).await),
-            Step::Copy { content, node, request, status, is_live } => {
+            Step::Copy { content, node, request, status } => {
                 let done = self.ask(&content, &node, &request).await?;
                 let flaw = self.flaw_of_copy(&node, &request.path).await?;
                 self.set_status(&content, status).await?;
-                report_taken(&self.recorder, &content.tree(), snapshot::describe(&done, is_live), flaw);
+                report_taken(&self.recorder, &content.tree(), &snapshot::describe(&done), flaw);
             }
             Step::DeleteContent(content) => {
                 let version = Some(content.revision().to_string());
@@ -94,6 +94,9 @@ impl Provisioner {
     }
 
     async fn fail(&self, object: &ObjectRef, why: String) -> Failure {
+        if let Some(snapshot) = snapshot_of(&object.tree()).filter(|_| !object.meta().is_deleting()) {
+            self.recorder.record(ObjectEvent::warning(snapshot, "SnapshotCreationFailed", why.as_str()));
+        }
         if object.tree().text("status.error.message") != why {
             let status = json!({"readyToUse": false, "error": {"message": why, "time": self.cache.now()}});
             if let Err(status) = self.set_status(object, status).await {
@@ -108,9 +111,13 @@ fn kind_of(object: &ObjectRef) -> &'static Kind {
     if VOLUME_SNAPSHOT.is(object.key().resource()) { &VOLUME_SNAPSHOT } else { &SNAPSHOT_CONTENT }
 }
 
+/// The VolumeSnapshot that a content refers to.
+fn snapshot_of(content: &Tree) -> Option<Reference> {
+    skiff_object::tree::from_tree(content.at("spec.volumeSnapshotRef")?).ok()
+}
+
 fn report_taken(recorder: &EventRecorder, content: &Tree, how: &str, flaw: Option<String>) {
-    let reference = content.at("spec.volumeSnapshotRef").map(skiff_object::tree::from_tree::<Reference>);
-    if let Some(Ok(snapshot)) = reference {
+    if let Some(snapshot) = snapshot_of(content) {
         if let Some(flaw) = flaw {
             recorder.record(ObjectEvent::warning(snapshot.clone(), INCOMPLETE_COPY, flaw));
         }

@@ -2,6 +2,7 @@
 
 use super::config::Config;
 use super::pattern::PatternData;
+use super::sources::Writers;
 use super::{reclaim, restore};
 use skiff_client::volumes::local::{PROVISIONER, Source, path_of};
 use skiff_client::volumes::{Claim, PROVISIONED_BY};
@@ -16,7 +17,7 @@ const HOST_NAME: &str = "kubernetes.io/hostname";
 pub const NODE: &str = "local.path.provisioner/selected-node";
 
 /// With this annotation of a class or a volume, the data of a deleted claim is not kept for a day.
-const ERASE_IMMEDIATELY: &str = "volume.skiff.io/erase-immediately";
+pub const ERASE_IMMEDIATELY: &str = "volume.skiff.io/erase-immediately";
 
 /// A volume to provision for a claim.
 #[derive(Debug, PartialEq)]
@@ -50,7 +51,18 @@ pub fn new(
 ) -> Result<Option<NewVolume>, String> {
     // Before a node is selected, so that a claim without a pod gets the event too.
     let source = source_path(snap, claim)?;
-    filled_from(source, snap, claim, class, config)
+    let Some(mut new) = filled_from(source, snap, claim, class, config)? else { return Ok(None) };
+
+    if let Some(wanted) = claim.data_source()
+        && let Ok(Source::Volume(original)) = Source::find(snap, claim.namespace(), wanted)
+        && let Some(writers) = Writers::of(snap, &original)
+    {
+        let is_anywhere = config.is_shared(class.name()) && original.required_nodes().is_none();
+        let node = writers.copying_node((!is_anywhere).then_some(new.node.as_str()));
+        new.node = node.map_err(|why| format!("cannot copy claim {:?}: {why}", wanted.name))?;
+        new.request.busy_claim = Some(writers.claim);
+    }
+    Ok(Some(new))
 }
 
 /// The volume for a claim that was deleted while it was provisioned. It is released at once, and then reclaimed like any
@@ -117,6 +129,7 @@ fn filled_from(
         group: about.render(parameter("groupPattern"))?,
         mode: about.render(parameter("permPattern"))?,
         keep_as: None,
+        busy_claim: None,
     };
     let kind = claim.meta().annotation("volumeType").unwrap_or_else(|| parameter("defaultVolumeType"));
     let (field, source) = match kind {
@@ -252,15 +265,20 @@ pub fn removal(
     }
 }
 
+/// Whether the volume or its class forbids keeping its data after a deletion.
+pub fn is_erased_immediately(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bool {
+    let class = snap.find::<StorageClass>("", volume.class_name());
+    let mut wishes = class.iter().map(|class| class.meta()).chain([volume.meta()]);
+    wishes.any(|meta| meta.annotation(ERASE_IMMEDIATELY) == Some("true"))
+}
+
 /// Returns the PersistentVolume that would bring a deleted one back, unless its data is to be erased at once.
 pub fn successor(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> Option<Tree> {
-    let tree = volume.object().tree();
-    let class = snap.find::<StorageClass>("", tree.text("spec.storageClassName"));
-    let mut wishes = class.iter().map(|class| class.meta()).chain([volume.meta()]);
-    if wishes.any(|meta| meta.annotation(ERASE_IMMEDIATELY) == Some("true")) {
+    if is_erased_immediately(snap, volume) {
         return None;
     }
 
+    let tree = volume.object().tree();
     let claim = volume.spec.claim_ref.as_ref()?;
     let mut spec = tree.get("spec")?.clone();
     spec.set("claimRef", json!({"namespace": claim.namespace, "name": claim.name}));

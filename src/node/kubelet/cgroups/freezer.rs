@@ -1,4 +1,4 @@
-//! Freezes the cgroups of pods, for the backup of one volume at a time.
+//! Freezes the cgroups of pods, for the backup or the copy of one volume at a time.
 //!
 //! The cgroup of the whole pod is frozen, so a container that starts in it is frozen too. Three things thaw it: dropping
 //! [`Frozen`], the [`guardian`](super::guardian), and the next start of skiff, from a record.
@@ -31,7 +31,7 @@ const THAW_KEPT_FOR: Duration = Duration::from_secs(3600);
 
 static NOT_THAWED: Fault = Fault::error(
     "PodsFrozen",
-    "pods that a backup has frozen cannot be thawed",
+    "pods that a backup or a copy has frozen cannot be thawed",
     "Restart skiff. If that does not help, restart the machine.",
 );
 

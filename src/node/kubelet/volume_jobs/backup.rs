@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::freeze::Claim;
 use super::hooks::Preparation;
 use super::moment::Workspace;
 use super::slots::{Slot, Slots};
@@ -172,7 +173,7 @@ impl<'a> Backup<'a> {
         notes: &mut Notes,
     ) -> Result<(Summary, Consistency), JobError> {
         // A hook is not interrupted: it would go on in its container, and might end after the post hook.
-        let writers = self.writers();
+        let writers = self.claim().writers();
         let hooks = hooks::run_pre(self.run.ctx, &writers, &self.run.job.stop, &mut notes.warnings);
         let (preparation, slot) = slot.keep_briefly(hooks).await;
         self.preparation = preparation?;
@@ -225,7 +226,7 @@ impl<'a> Backup<'a> {
         let guard = async {
             loop {
                 let is_read = tokio::time::timeout(PODS_CHECK_PERIOD, gate.reached.cancelled()).await.is_ok();
-                let current = self.writers();
+                let current = self.claim().writers();
                 if current.has_other_pods_than(writers) || current.containers() != writers.containers() {
                     return Err(Spoiled::PodsChanged);
                 }
@@ -308,8 +309,14 @@ impl<'a> Backup<'a> {
         if self.preparation == Preparation::Done { Consistency::Hooks } else { Consistency::Frozen }
     }
 
-    pub(crate) fn writers(&self) -> Writers {
-        Writers::among(self.run.pods.all(), &self.job.namespace, &self.job.claim_name)
+    pub(crate) fn claim(&self) -> Claim<'_> {
+        Claim {
+            ctx: self.run.ctx,
+            pods: self.run.pods,
+            namespace: &self.job.namespace,
+            name: &self.job.claim_name,
+            freeze_timeout_seconds: self.job.freeze_timeout_seconds,
+        }
     }
 
     pub(crate) fn io_error(&self, what: &'static str, source: std::io::Error) -> JobError {

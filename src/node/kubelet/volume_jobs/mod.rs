@@ -1,8 +1,11 @@
 //! Backups and restores of local volumes, which the leader asks for at `/volumeJobs` until they have ended.
 //!
-//! One restic runs at a time, and restores go first. Without a job, nothing here runs.
+//! One restic runs at a time, and restores go first. Clones and snapshots, which the leader asks for at `/localVolumes`,
+//! run beside them and share their freeze. Without a job, nothing here runs.
 
 mod backup;
+mod copy;
+mod freeze;
 mod hooks;
 mod moment;
 mod relay;
@@ -83,6 +86,7 @@ impl Jobs {
             slots: Slots::default(),
         });
         skiff_restic::offer_caches(&jobs.ctx.paths.kubelet.join(CACHE_DIR));
+        scope.supervise_with("volume copies", jobs.clone(), |jobs| Box::pin(copy::run_all(jobs)));
         if hooks::are_owed(&jobs.ctx) {
             scope.supervise_with("backup hooks", jobs.clone(), |jobs| Box::pin(hooks::recover(&jobs.ctx)));
         }

@@ -1,22 +1,20 @@
 //! The ways to a backup of one moment while pods write. None of them uses the network while the pods are frozen.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::backup::{Attempt, Backup, Input, Notes, Spoiled, guarded};
 use super::spool::Spool;
-use super::writers::Writers;
 use super::{Gate, JobError};
-use crate::cgroups::freezer::{self, FreezeError, Frozen};
+use crate::cgroups::freezer::FreezeError;
 use skiff_base::room::{Chore, Kind};
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
-use skiff_pod::qos::QosClass;
 use skiff_restic::{BackupOptions, DRAFT_TAG, Shared};
 use skiff_volume_api::backups::Consistency;
 use skiff_volumes::backup::{Draft, Extent, Room, Source, Staging, Survey};
@@ -37,16 +35,6 @@ pub(super) struct Workspace {
     /// A thread that works in it has this, also after its attempt was dropped.
     turn: Arc<Mutex<()>>,
     chore: Arc<Chore>,
-}
-
-/// Frozen writers.
-struct Freeze {
-    writers: Writers,
-    /// `None` if none of them has a cgroup yet.
-    frozen: Option<Frozen>,
-    /// The freezers of those without one.
-    missing: Vec<PathBuf>,
-    began: Instant,
 }
 
 type StagingPass = fn(&mut Staging, &Source, &dyn Fn() -> bool) -> io::Result<()>;
@@ -164,12 +152,8 @@ impl Backup<'_> {
         let staging = Scope::blocking(move || Staging::new(&draft, room, extent)).await?;
         let staging = self.staging_pass(&workspace, staging, Staging::prepare).await?;
 
-        let frozen_copy = async {
-            let freeze = self.freeze().await?;
-            let staging = self.staging_pass(&workspace, staging, Staging::finish).await?;
-            self.confirm(&freeze).map(|()| staging)
-        };
-        let staging = self.within_freeze_timeout(frozen_copy).await?;
+        let frozen_copy = async { Ok(self.staging_pass(&workspace, staging, Staging::finish).await?) };
+        let staging = self.claim().while_frozen(frozen_copy).await?;
         Ok((workspace, staging))
     }
 
@@ -239,10 +223,9 @@ impl Backup<'_> {
 
         let gate = Gate::default();
         let frozen_read = async {
-            let freeze = self.freeze().await?;
             spool.is_frozen.cancel();
             tokio::select! {
-                () = gate.reached.cancelled() => self.confirm(&freeze),
+                () = gate.reached.cancelled() => Ok(()),
                 error = spool.failure() => Err(error.into()),
                 why = workspace.crowded() => Err(why),
             }
@@ -253,7 +236,7 @@ impl Backup<'_> {
                 () = spool.is_ready.cancelled() => (),
                 () = gate.reached.cancelled() => return Err(Ok(io::Error::other("restic has read without waiting").into())),
             }
-            self.within_freeze_timeout(frozen_read).await.map_err(Ok)?;
+            self.claim().while_frozen(frozen_read).await.map_err(Ok)?;
             spool.is_thawed.cancel();
             tokio::select! {
                 sent = spool.send_held(self.job.limits.network_bytes_per_second) => sent.map_err(Err),
@@ -280,52 +263,6 @@ impl Backup<'_> {
             Ok::<_, io::Error>(Workspace { room, draft: Arc::new(draft), turn: Arc::default(), chore })
         });
         Ok(notes.workspace.insert(workspace.await?).clone())
-    }
-
-    async fn within_freeze_timeout<T>(&self, work: impl Future<Output = Result<T, Spoiled>>) -> Result<T, Spoiled> {
-        let seconds = self.job.freeze_timeout_seconds;
-        tokio::time::timeout(Duration::from_secs(seconds.into()), work).await.unwrap_or(Err(Spoiled::Timeout(seconds)))
-    }
-
-    async fn freeze(&self) -> Result<Freeze, Spoiled> {
-        let ctx = self.run.ctx;
-        let cgroups = ctx.cgroups.as_ref().ok_or(FreezeError::Unsupported)?;
-        let writers = self.writers();
-
-        let mut pods = Vec::new();
-        let mut missing = Vec::new();
-        for (pod, seen) in &writers.0 {
-            let path = cgroups.pod_path(pod.uid(), QosClass::of_pod(pod));
-            let file = freezer::file_of(cgroups.hierarchy(), &path).ok_or(FreezeError::Unsupported)?;
-            if file.exists() {
-                pods.push((pod.uid().to_owned(), file));
-            } else if seen.is_quiet() {
-                missing.push(file);
-            } else {
-                return Err(FreezeError::Unsupported.into());
-            }
-        }
-
-        let limit = Duration::from_secs(self.job.freeze_timeout_seconds.into());
-        let began = Instant::now();
-        let frozen = match pods.is_empty() {
-            true => None,
-            false => Some(cgroups.freezer().freeze(pods, &ctx.paths.kubelet, limit).await?),
-        };
-        Ok(Freeze { writers, frozen, missing, began })
-    }
-
-    /// Fails if a writer may have run since the freeze began.
-    fn confirm(&self, freeze: &Freeze) -> Result<(), Spoiled> {
-        if self.writers().has_other_pods_than(&freeze.writers) || freeze.missing.iter().any(|file| file.exists()) {
-            return Err(Spoiled::PodsChanged);
-        }
-        let Some(frozen) = &freeze.frozen else { return Ok(()) };
-        frozen.confirm()?;
-
-        let (namespace, claim) = (&self.job.namespace, &self.job.claim_name);
-        tracing::info!(namespace, claim, millis = freeze.began.elapsed().as_millis(), "pods were frozen for a backup");
-        Ok(())
     }
 
     async fn survey(&self) -> io::Result<Survey> {

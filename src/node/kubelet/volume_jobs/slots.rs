@@ -1,4 +1,4 @@
-//! The node's one slot for restic and for a freeze. Restores get it before backups.
+//! The node's one slot for restic. Restores get it before backups.
 
 use std::time::Duration;
 

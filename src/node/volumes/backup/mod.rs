@@ -10,4 +10,5 @@ pub use draft::Draft;
 pub use omissions::{Abilities, Omissions};
 pub use room::Room;
 pub use source::{Source, Survey};
+pub(crate) use staging::{COPY_DIR, SETTLED_AFTER_SECONDS};
 pub use staging::{Extent, Staging};

@@ -47,7 +47,7 @@ pub(crate) fn keep(state: &Path, path: &str, volume: &Tree) -> io::Result<()> {
         path: format!("{parent}/{name}"),
         volume: volume.text("metadata.name").into(),
         replacement: Default::default(),
-        bytes: size_of(path.as_ref()).bytes,
+        bytes: size_of(&Path::new(path).canonicalize()?).bytes,
         seconds_left: KEPT_SECONDS,
     };
     let origin = Origin { path: path.into(), volume: volume.clone() };
@@ -88,11 +88,14 @@ pub(crate) fn bring_back(state: &Path, path: &Path) -> io::Result<()> {
 }
 
 pub(crate) async fn run(state: &Path) {
+    let mut logged = None;
     loop {
         tokio::time::sleep(SWEEP_PERIOD).await;
-        if let Err(error) = blocking(state, sweep).await {
-            tracing::debug!(%error, "cannot erase the directory of a deleted volume; retrying");
+        let error = blocking(state, sweep).await.err().map(|error| error.to_string());
+        if error.is_some() && error != logged {
+            tracing::warn!(error, "cannot erase the directory of a deleted volume; retrying");
         }
+        logged = error;
     }
 }
 

@@ -59,7 +59,7 @@ fn a_local_volume_is_cloned_and_restored_on_its_node() {
     let snapshot = json!({"apiVersion": format!("{GROUP}/v1"), "kind": "VolumeSnapshot", "metadata": {"name": "monday"}, "spec": source});
     site.apply(&snapshot.to_string());
     site.wait("the snapshot", |site| field(site, "volumesnapshot/monday", ".status.readyToUse") == "true");
-    wait_for_event(&site, "monday", "while a pod had it mounted");
+    wait_for_event(&site, "monday", "with a freeze of the pods");
 
     site.exec("data", "echo tuesday >/v/file");
     add(&site, "clone", None, json!({"kind": "PersistentVolumeClaim", "name": "data"}));

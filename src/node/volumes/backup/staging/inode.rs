@@ -1,13 +1,11 @@
-//! Makes the content and the metadata of one entry of the copy equal to those of its original.
+//! Makes the content of one file of the copy equal to that of its original.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
-
-use crate::attributes::{Attributes, Inode};
 
 /// The unit in which files are compared and written.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -16,11 +14,13 @@ const CHUNK_BYTES: usize = 128 << 10;
 pub struct Copier {
     original: Vec<u8>,
     copy: Vec<u8>,
+    /// Whether all files so far are reflinks.
+    pub has_reflinks: bool,
 }
 
 impl Copier {
     pub fn new() -> Self {
-        Self { original: vec![0; CHUNK_BYTES], copy: vec![0; CHUNK_BYTES] }
+        Self { original: vec![0; CHUNK_BYTES], copy: vec![0; CHUNK_BYTES], has_reflinks: true }
     }
 
     /// Writes only what differs: the kernel slows down a process that writes much, and pods may be waiting.
@@ -37,6 +37,7 @@ impl Copier {
         if ioctl_ficlone(to, from).is_ok() {
             return to.set_len(length);
         }
+        self.has_reflinks = false;
         to.set_len(length)?;
 
         let mut offset = 0;
@@ -60,14 +61,6 @@ impl Copier {
             offset += bytes;
         }
     }
-}
-
-/// Fails like a race if the copy does not take something: a pod may have replaced the original since `meta` was read.
-pub fn copy_metadata(from: Inode, meta: &Metadata, to: Inode) -> io::Result<()> {
-    // restic does not save flags.
-    let mut lost = Attributes::read(from, meta)?.apply(to)?.into_iter().filter(|name| !name.ends_with(" flag"));
-    lost.next()
-        .map_or(Ok(()), |name| Err(io::Error::new(io::ErrorKind::InvalidInput, format!("cannot copy a file's {name}"))))
 }
 
 /// Like a clone, this waits for the inode's lock, and so for a buffered write that has set the ctime long ago.

@@ -1,6 +1,7 @@
 //! One pass over a volume, which brings its copy up to date. An entry that has not changed costs one `stat`.
 //!
-//! It follows no link, enters no mount, and leaves out sockets, as restic does.
+//! It follows no link and enters no mount. It keeps all types of files, their [`Attributes`], hard links and holes.
+//! A Btrfs subvolume becomes a plain directory.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -9,28 +10,33 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, Mode, mknodat};
+use rustix::fs::FileType;
 use rustix::io::Errno;
 
-use super::inode::{Copier, copy_metadata};
-use crate::attributes::Inode;
+use super::Purpose;
+use super::inode::Copier;
+use crate::attributes::{Attributes, Inode};
+use crate::backup::Source;
 use crate::backup::source::{stamp_of, visit_of};
-use crate::backup::{Room, Source};
-use crate::copy::DEPTH_MAX;
+use crate::copy::{DEPTH_MAX, create_node};
 use crate::disk::Size;
+use crate::old_directories::make_room;
+use crate::omissions::{MOUNTED, Omissions};
 use skiff_base::beneath::{Dir, Visit};
+use skiff_base::room::{Shortage, spare_memory_bytes};
 
 /// Each takes about 150 bytes of memory.
 pub const ENTRIES_MAX: u64 = 200_000;
+/// The copy for a new volume has no alternative. So it takes this many more, for as long as the node has their memory.
+const FURTHER_ENTRIES: Size = Size { bytes: 16 << 20, inodes: 50_000 };
 /// Each is a mount, of which the kernel allows 100,000.
 const SHARED_MAX: u64 = 20_000;
 /// The copy of such a file costs little more than a placeholder, and nothing spoils it.
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 const SMALL_FILES_BYTES_MAX: u64 = 64 << 20;
 
-#[derive(Clone, Copy)]
 pub struct Rules {
-    pub room: Room,
+    pub purpose: Purpose,
     /// Entries with an earlier ctime may be shared. It is not after `settled_before`.
     pub copied_from: i64,
     /// An entry with an earlier ctime cannot change without it.
@@ -70,7 +76,7 @@ pub struct Fingerprint {
 pub struct Pass<'a> {
     source: &'a Dir,
     root: &'a Dir,
-    rules: Rules,
+    rules: &'a Rules,
     is_live: bool,
     is_cancelled: &'a dyn Fn() -> bool,
     mount_points: Vec<PathBuf>,
@@ -82,8 +88,16 @@ pub struct Pass<'a> {
     small_files_bytes: u64,
     /// Counts what was done to the copy.
     changes: u64,
-    /// What the next pass has to copy again.
     unsettled: Size,
+    omissions: Omissions,
+}
+
+/// What a pass has found in the entries that it has copied.
+pub struct Outcome {
+    /// What may be outdated without a sign, so that the next pass has to copy it again.
+    pub unsettled: Size,
+    pub omissions: Omissions,
+    pub has_reflinks: bool,
 }
 
 /// An entry of the volume, and the place of its copy.
@@ -133,7 +147,7 @@ impl<'a> Pass<'a> {
     pub fn live(
         source: &'a Source,
         copy: &'a Dir,
-        rules: Rules,
+        rules: &'a Rules,
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
         Ok(Self { is_live: true, ..Self::frozen(source, copy, rules, is_cancelled)? })
@@ -143,7 +157,7 @@ impl<'a> Pass<'a> {
     pub fn frozen(
         source: &'a Source,
         copy: &'a Dir,
-        rules: Rules,
+        rules: &'a Rules,
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
         Ok(Self {
@@ -160,13 +174,13 @@ impl<'a> Pass<'a> {
             small_files_bytes: 0,
             changes: 0,
             unsettled: Size::default(),
+            omissions: Omissions::default(),
         })
     }
 
-    /// Returns how much of the copy may be outdated without a sign.
-    pub fn run(mut self, tree: &mut Tree) -> io::Result<Size> {
+    pub fn run(mut self, tree: &mut Tree) -> io::Result<Outcome> {
         self.directory(self.source, self.root, Path::new(""), tree)?;
-        Ok(self.unsettled)
+        Ok(Outcome { unsettled: self.unsettled, omissions: self.omissions, has_reflinks: self.copier.has_reflinks })
     }
 
     fn directory(&mut self, from: &Dir, to: &Dir, path: &Path, tree: &mut Tree) -> io::Result<()> {
@@ -192,6 +206,7 @@ impl<'a> Pass<'a> {
                 .metadata()
                 .and_then(|meta| self.entry(&Entry { from, to, parent: path, name: &name, meta }, known));
             match updated {
+                Ok(Some(_)) if !self.remembers() => (),
                 Ok(Some(node)) => drop(tree.nodes.insert(name, node)),
                 Err(error) if !(self.is_live && is_race(&error)) => return Err(error),
                 Ok(None) | Err(_) => self.remove(to, &name)?,
@@ -204,7 +219,7 @@ impl<'a> Pass<'a> {
         // Changes in the copy have set its times.
         if self.changes != changes || tree.stamp != Some(stamp_of(&meta)) {
             tree.stamp = None;
-            match copy_metadata(Inode::Open(from.as_file()), &meta, Inode::Open(to.as_file())) {
+            match self.metadata(Inode::Open(from.as_file()), &meta, Inode::Open(to.as_file()), path) {
                 Ok(()) => tree.stamp = self.settled_stamp(&meta),
                 Err(error) if self.is_live && is_race(&error) => (),
                 Err(error) => return Err(error),
@@ -217,14 +232,15 @@ impl<'a> Pass<'a> {
     fn entry(&mut self, entry: &Entry, known: Option<Node>) -> io::Result<Option<Node>> {
         let meta = &entry.meta;
         let is_mount_point = self.mount_points.iter().any(|point| *point == entry.path());
-        if meta.file_type().is_socket() || (is_mount_point && !meta.is_dir()) {
+        if is_mount_point {
+            self.omissions.add(&entry.path(), &[MOUNTED]);
+        }
+        // restic leaves out sockets.
+        if (meta.file_type().is_socket() && self.is_for_backup()) || (is_mount_point && !meta.is_dir()) {
             return Ok(None);
         }
-        self.entries += 1;
-        if self.entries > ENTRIES_MAX {
-            return Err(io::Error::other(format!("the copy would have more than {ENTRIES_MAX} files")));
-        }
-        go_on(self.is_cancelled, &self.rules.room, self.root, 0)?;
+        self.count_entry()?;
+        go_on(self.is_cancelled, &self.rules.purpose, self.root, 0)?;
 
         if !is_mount_point
             && self.may_share(meta, known.as_ref())?
@@ -246,10 +262,11 @@ impl<'a> Pass<'a> {
             Some(Node::Copied(copied)) => Some(copied),
             _ => None,
         };
-        self.copy(entry, known).map(|copied| Some(Node::Copied(copied)))
+        Ok(self.copy(entry, known)?.map(Node::Copied))
     }
 
     fn may_share(&mut self, meta: &Metadata, known: Option<&Node>) -> io::Result<bool> {
+        let Purpose::Backup(room) = &self.rules.purpose else { return Ok(false) };
         if meta.ctime() >= self.rules.copied_from || !(meta.is_file() || meta.is_dir()) {
             return Ok(false);
         }
@@ -260,7 +277,7 @@ impl<'a> Pass<'a> {
             let too_many = || io::Error::other(format!("the copy would need more than {SHARED_MAX} mounts"));
             return has_mounts_left.then_some(true).ok_or_else(too_many);
         }
-        let budget_bytes = SMALL_FILES_BYTES_MAX.min(self.rules.room.size.bytes / 8);
+        let budget_bytes = SMALL_FILES_BYTES_MAX.min(room.size.bytes / 8);
         let is_small = meta.is_file() && meta.len() <= SMALL_FILE_BYTES && self.small_files_bytes < budget_bytes;
         Ok(match known {
             Some(Node::Shared(_)) => true,
@@ -286,32 +303,24 @@ impl<'a> Pass<'a> {
         Ok(Node::Shared(fingerprint))
     }
 
-    fn copy(&mut self, entry: &Entry, known: Option<Copied>) -> io::Result<Copied> {
+    /// Returns `None` if the entry is left out.
+    fn copy(&mut self, entry: &Entry, known: Option<Copied>) -> io::Result<Option<Copied>> {
         let meta = &entry.meta;
         let file = meta.is_file().then(|| (meta.dev(), meta.ino()));
         let copied = Copied { file, stamp: self.settled_stamp(meta) };
-        let linked = file.filter(|_| meta.nlink() > 1);
+        let linked = (meta.nlink() > 1).then(|| (meta.dev(), meta.ino()));
 
         if let Some(first) = linked.and_then(|id| self.linked.get(&id)).cloned() {
             self.link(entry, &first)?;
-            return Ok(copied);
+            return Ok(Some(copied));
         }
 
         if known.as_ref().and_then(|known| known.stamp) != Some(stamp_of(meta)) {
             if meta.is_file() {
                 self.copy_file(entry, known.is_some_and(|known| known.file == file))?;
-            } else if meta.is_symlink() {
-                let text = fs::read_link(entry.from.at(entry.name)?)?;
-                symlink(text, self.vacate(entry)?.at(entry.name)?)?;
-            } else {
-                let kind = FileType::from_raw_mode(meta.mode());
-                mknodat(self.vacate(entry)?, entry.name, kind, Mode::empty(), meta.rdev())?;
+            } else if !self.copy_special(entry)? {
+                return Ok(None);
             }
-            copy_metadata(
-                Inode::Pinned(&entry.from.pin(entry.name)?),
-                meta,
-                Inode::Pinned(&entry.to.pin(entry.name)?),
-            )?;
         }
 
         if copied.stamp.is_none() {
@@ -319,7 +328,38 @@ impl<'a> Pass<'a> {
             self.unsettled.bytes += meta.blocks() * 512;
         }
         self.linked.extend(linked.map(|id| (id, entry.path())));
-        Ok(copied)
+        Ok(Some(copied))
+    }
+
+    /// Creates a link, a pipe, a socket or a device. Returns whether it has.
+    fn copy_special(&mut self, entry: &Entry) -> io::Result<bool> {
+        use io::ErrorKind::{PermissionDenied, Unsupported};
+
+        let meta = &entry.meta;
+        let to = self.vacate(entry)?;
+        if meta.is_symlink() {
+            symlink(fs::read_link(entry.from.at(entry.name)?)?, to.at(entry.name)?)?;
+        } else if let Err(error) = create_node(to, entry.name, FileType::from_raw_mode(meta.mode()), meta.rdev()) {
+            // In a user namespace, or on a file system without such files.
+            if self.is_for_backup() || !matches!(error.kind(), PermissionDenied | Unsupported) {
+                return Err(error);
+            }
+            self.omissions.add(&entry.path(), &["special file"]);
+            return Ok(false);
+        }
+
+        let (original, copy) = (entry.from.pin(entry.name)?, to.pin(entry.name)?);
+        self.metadata(Inode::Pinned(&original), meta, Inode::Pinned(&copy), &entry.path()).map(|()| true)
+    }
+
+    fn metadata(&mut self, from: Inode, meta: &Metadata, to: Inode, path: &Path) -> io::Result<()> {
+        let lost = Attributes::read(from, meta)?.apply(to)?;
+        // restic saves no flags. The rest fails like a race: a pod may have replaced the original since `meta` was read.
+        if let Some(name) = lost.iter().find(|name| self.is_for_backup() && !name.ends_with(" flag")) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("cannot copy a file's {name}")));
+        }
+        self.omissions.add(path, &lost);
+        Ok(())
     }
 
     /// If the name belongs to another file by now, the stamp of the first one will not match again.
@@ -331,12 +371,13 @@ impl<'a> Pass<'a> {
         let mut options = OpenOptions::new();
         let to = options.read(true).write(true).create_new(!has_old_copy).open(entry.to.at(entry.name)?)?;
 
-        let go_on = |bytes: u64| go_on(self.is_cancelled, &self.rules.room, self.root, bytes);
+        let go_on = |bytes: u64| go_on(self.is_cancelled, &self.rules.purpose, self.root, bytes);
         match self.copier.content(&from, &to, entry.meta.len(), &go_on) {
             // The pod has truncated it, so the next pass comes back to it.
-            Err(error) if self.is_live && error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-            result => result,
+            Err(error) if self.is_live && error.kind() == io::ErrorKind::UnexpectedEof => (),
+            result => result?,
         }
+        self.metadata(Inode::Open(&from), &entry.meta, Inode::Open(&to), &entry.path())
     }
 
     /// Makes the entry another name of the copy at `first`.
@@ -353,13 +394,35 @@ impl<'a> Pass<'a> {
     /// Prepares the creation of the entry's copy, and returns the directory for it.
     fn vacate<'e>(&mut self, entry: &Entry<'e>) -> io::Result<&'e Dir> {
         self.remove(entry.to, entry.name)?;
-        self.rules.room.check(self.root, 0)?;
+        check_room(&self.rules.purpose, self.root, 0)?;
         Ok(entry.to)
     }
 
     fn remove(&mut self, dir: &Dir, name: &OsStr) -> io::Result<()> {
         self.changes += 1;
         dir.remove(name)
+    }
+
+    fn is_for_backup(&self) -> bool {
+        matches!(self.rules.purpose, Purpose::Backup(_))
+    }
+
+    /// Nothing follows the last pass for a new volume, so a volume at rest needs no memory for its entries.
+    fn remembers(&self) -> bool {
+        self.is_live || self.is_for_backup()
+    }
+
+    fn count_entry(&mut self) -> io::Result<()> {
+        self.entries += 1;
+        if self.entries <= ENTRIES_MAX || !self.remembers() {
+            return Ok(());
+        }
+        if self.is_for_backup() {
+            return Err(io::Error::other(format!("the copy would have more than {ENTRIES_MAX} files")));
+        }
+        let is_short =
+            self.entries.is_multiple_of(FURTHER_ENTRIES.inodes) && spare_memory_bytes() < FURTHER_ENTRIES.bytes;
+        if is_short { Err(io::Error::other(Shortage::Memory)) } else { Ok(()) }
     }
 
     fn settled_stamp(&self, meta: &Metadata) -> Option<u64> {
@@ -373,11 +436,18 @@ impl Entry<'_> {
     }
 }
 
-fn go_on(is_cancelled: &dyn Fn() -> bool, room: &Room, copy: &Dir, bytes: u64) -> io::Result<()> {
+fn go_on(is_cancelled: &dyn Fn() -> bool, purpose: &Purpose, copy: &Dir, bytes: u64) -> io::Result<()> {
     if is_cancelled() {
         return Err(io::Error::other("the copy was cancelled"));
     }
-    if bytes == 0 { Ok(()) } else { room.check(copy, bytes) }
+    if bytes == 0 { Ok(()) } else { check_room(purpose, copy, bytes) }
+}
+
+fn check_room(purpose: &Purpose, copy: &Dir, bytes: u64) -> io::Result<()> {
+    match purpose {
+        Purpose::Backup(room) => room.check(copy, bytes),
+        Purpose::Volume { state } => make_room(state, copy, bytes),
+    }
 }
 
 /// Whether a pod can cause this error by removing or replacing what is being read.

@@ -49,7 +49,7 @@ impl Fixture {
     }
 
     fn live_pass(&mut self) {
-        let pass = Pass::live(&self.source, &self.staging.dir, self.staging.rules, &|| false).unwrap();
+        let pass = Pass::live(&self.source, &self.staging.dir, &self.staging.rules, &|| false).unwrap();
         pass.run(&mut self.staging.tree).unwrap();
     }
 
@@ -151,7 +151,8 @@ fn old_files_are_shared_until_they_change() {
 fn a_copy_stops_at_the_end_of_its_room() {
     let mut fixture = Fixture::new(Extent::WHOLE);
     fixture.write("file", LARGE, 1);
-    fixture.staging.rules.room.size.inodes = 0;
+    let Purpose::Backup(room) = &mut fixture.staging.rules.purpose else { panic!() };
+    room.size.inodes = 0;
 
     let error = fixture.staging.finish(&fixture.source, &|| false).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
@@ -175,7 +176,7 @@ fn a_file_that_is_replaced_during_its_copy_is_left_to_the_frozen_pass() {
 
         let Fixture { source, staging, .. } = &mut fixture;
         let begin = if is_live { Pass::live } else { Pass::frozen };
-        let passed = begin(source, &staging.dir, staging.rules, &is_cancelled).unwrap().run(&mut staging.tree);
+        let passed = begin(source, &staging.dir, &staging.rules, &is_cancelled).unwrap().run(&mut staging.tree);
         assert_eq!(passed.is_ok(), is_live, "{:?}", passed.err());
 
         if is_live {
