@@ -14,6 +14,7 @@ site 1 --snapshot-name often --snapshot-schedule-cron '@every 10s' --snapshot-re
 filled db n1 rows; k create configmap large >/dev/null
 shows 1 10 "a healthy server"
 
+k annotate $(volume_of db) volume.skiff.io/erase-immediately=true >/dev/null
 inner=$(directory_of db)/inner; mkdir $inner; mount -t tmpfs inner $inner; k delete pvc db >/dev/null
 await "the attempt to erase the volume" "! [ -d $inner ]" 30
 # A node looks for the rests of volumes when it starts, and then once a minute.
