@@ -1,18 +1,17 @@
 //! Brings a snapshot to the bucket or the directory of backups. Whatever leaves the data directory is encrypted.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{Backup, BackupError};
-use skiff_security::sealed;
-use skiff_store::{Export, SnapshotError};
+use skiff_base::service::Scope;
+use skiff_store::{Export, SnapshotError, SnapshotKey};
 
 /// What goes into the files of one snapshot.
 pub(crate) struct Content {
     pub export: Export,
     /// The first block, in which the server token unlocks `snapshot_key`.
     pub header: Vec<u8>,
-    pub snapshot_key: String,
+    pub snapshot_key: SnapshotKey,
     pub compress: bool,
 }
 
@@ -26,8 +25,15 @@ impl Content {
 
     pub async fn write_encrypted(&self, path: &Path) -> Result<(), SnapshotError> {
         let key = self.snapshot_key.clone();
-        let encrypt = move |bytes: &[u8]| sealed::seal(&key, bytes).map_err(io::Error::other);
-        self.export.clone().write_encrypted(path.to_owned(), self.compress, self.header.clone(), encrypt).await
+        self.export.clone().write_encrypted(path.to_owned(), self.compress, self.header.clone(), key).await
+    }
+
+    /// Encrypts the file that [`Self::write`] has written.
+    async fn encrypt(&self, from: &Path, to: &Path) -> Result<(), SnapshotError> {
+        let (from, to) = (from.to_owned(), to.to_owned());
+        let header = self.header.clone();
+        let key = self.snapshot_key.clone();
+        Scope::blocking(move || skiff_store::encrypt_snapshot(&from, &to, &header, &key)).await
     }
 }
 
@@ -53,7 +59,7 @@ impl Backup {
 
         let parcel = self.has_private_folder().then(|| Parcel(path.with_file_name(format!("{name}.partial"))));
         if let Some(Parcel(encrypted)) = &parcel {
-            content.write_encrypted(encrypted).await?;
+            content.encrypt(path, encrypted).await?;
         }
         let encrypted = parcel.as_ref().map_or(path, |parcel| &parcel.0);
         let bytes = std::fs::metadata(encrypted).map_or(0, |data| data.len());

@@ -11,6 +11,7 @@ pub mod journal;
 mod ledger;
 pub mod lineage;
 pub mod name;
+pub mod replaced;
 pub mod repositories;
 pub mod retention;
 pub mod s3;
@@ -40,7 +41,7 @@ use skiff_object::Timestamp;
 use skiff_object::cron::Schedule;
 use skiff_object::zone::Zone;
 use skiff_security::random_bytes;
-use skiff_store::{SnapshotError, State, Store};
+use skiff_store::{SnapshotError, SnapshotKey, State, Store};
 use survey::Order;
 
 use delivery::Content;
@@ -251,7 +252,7 @@ impl Backup {
         let content = Content {
             export: export.without(&self.keys.sealed_objects()),
             header: Header::stamped(keys, &stamp),
-            snapshot_key,
+            snapshot_key: SnapshotKey::of(&snapshot_key),
             compress: self.config.compress,
         };
         // Beside the store, encryption would hide nothing. Any other folder may be a share or a removable disk.

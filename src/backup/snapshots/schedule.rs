@@ -126,6 +126,10 @@ impl Backup {
                     self.prune(&mut ledger, volumes::RULE).await;
                 }
                 self.prune_orphans(&ledger).await;
+                if let Some(server_dir) = self.config.ledger.parent() {
+                    let journal = self.journal.lock().clone();
+                    crate::replaced::prune(server_dir, &journal);
+                }
                 for warning in warnings(taken.bytes, self.config.keep_bytes, free_bytes(&self.config.folder)) {
                     tracing::warn!(folder = %self.config.folder.display(), "{warning}");
                 }

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::choice::{Access, Authorities, Choice, Existing, Mode, choose};
 use super::source::{Keys, OpenKeys, Snapshot, Source};
 use super::{drill, remote};
-use skiff_backup::journal::Journal;
+use skiff_backup::journal::{Journal, QUIET_DAYS};
 use skiff_backup::lineage::Lineage;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
@@ -132,7 +132,7 @@ pub async fn replace_state(
     // This only adds keys, so the existing store stays readable if it fails.
     let (seal, rules_file) = open_encryption(source, &snapshot.keys).await?;
 
-    let aside = server_dir.join(format!("replaced-{}", encryption::now_secs()));
+    let aside = skiff_backup::replaced::folder(&server_dir, encryption::now_secs());
     let replaced = keep_replaced(&pending, &aside, &seal)?;
 
     let marker = server_dir.join(MARKER);
@@ -174,6 +174,7 @@ pub async fn replace_state(
     report(done);
     note += REVOKED_OBJECTS;
     if let Some(file) = replaced {
+        note += &format!("\nthe replaced state stays until this server has saved snapshots on {QUIET_DAYS} days");
         note += &format!("\nto get the replaced state back, run: skiff snapshot restore {}", file.display());
     }
     if drill::is_drill(&source.data_dir)? {

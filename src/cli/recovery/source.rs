@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 
 use super::keys::{ClusterKeys, SealedKeys};
 use skiff_backup::lineage::{Header, Stamp};
@@ -16,7 +16,7 @@ use skiff_config::values::SecretText;
 use skiff_config::{EncryptionConfig, ServerConfig};
 use skiff_security::encryption::config::Config;
 use skiff_security::join::JoinToken;
-use skiff_store::{self as store, SnapshotError, State};
+use skiff_store::{self as store, SnapshotError, SnapshotKey, State};
 
 /// The keys of most clusters end well before this.
 const START_BYTES: usize = 64 << 10;
@@ -81,14 +81,6 @@ impl Keys {
             Self::Open(open) => Some(&open.cluster),
             Self::Absent | Self::Locked => None,
         }
-    }
-
-    /// Opens the part of a snapshot that is encrypted as a whole.
-    fn decrypt(&self, bytes: &[u8]) -> Result<Vec<u8>> {
-        let keys = self
-            .cluster()
-            .context("it is encrypted with the server token from when it was saved: set --token to that token")?;
-        skiff_security::sealed::open(&keys.snapshot_key, bytes)?.context("it was changed after it was saved")
     }
 
     /// The EncryptionConfiguration that was in use.
@@ -181,10 +173,10 @@ impl Source {
         let sealed = store::read_snapshot_keys(path)?.map(|bytes| SealedKeys::parse(&bytes)).transpose()?;
         let keys = sealed.as_ref().map_or(Ok(Keys::Absent), |sealed| self.unlock(sealed))?;
 
-        let decrypted = store::read_encrypted_snapshot(path)?.map(|bytes| keys.decrypt(&bytes)).transpose()?;
-        let read = |seal: SealRef| match &decrypted {
-            Some(bytes) => store::read_decrypted_snapshot(bytes, path, &seal),
-            None => store::read_snapshot(path, &seal),
+        let key = keys.cluster().map(|keys| SnapshotKey::of(&keys.snapshot_key));
+        let read = |seal: SealRef| match (store::read_snapshot(path, &seal), &key) {
+            (Err(SnapshotError::Encrypted { .. }), Some(key)) => store::read_encrypted_snapshot(path, key, &seal),
+            (read, _) => read,
         };
 
         // This machine's configuration comes first, because it knows where the KMS plugins are. It may lack an old key,
@@ -197,6 +189,9 @@ impl Source {
         let state = match (state, &keys) {
             (Err(error @ SnapshotError::Locked { .. }), Keys::Locked) => {
                 Err(error).context("its encryption keys need the server token from when it was saved: set --token")?
+            }
+            (Err(SnapshotError::Encrypted { .. }), _) => {
+                bail!("it is encrypted with the server token from when it was saved: set --token to that token")
             }
             (state, _) => state?,
         };

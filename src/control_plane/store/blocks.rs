@@ -23,11 +23,11 @@ const SUMMARY: u8 = 2;
 const PACKED_RECORDS: u8 = 3;
 /// The cluster's keys, which the store does not interpret.
 const KEYS: u8 = 4;
-/// A part of a whole snapshot file that the caller has encrypted. An empty block ends these.
+/// An encrypted part of a whole snapshot file: see [`super::cipher`].
 const ENCRYPTED: u8 = 5;
 
 const WHAT: &str = "a block of a snapshot";
-const BLOCK_BYTES: usize = 256 << 10;
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
 /// Upper limit for reading: a block holds at least one object and ends soon after `BLOCK_BYTES`.
 const BLOCK_BYTES_MAX: usize = 4 << 20;
 
@@ -142,10 +142,13 @@ pub(super) fn write(
     Ok(summary)
 }
 
-/// Writes `keys`, and then `encrypted` in place of the state.
-pub(super) fn write_encrypted(output: &mut dyn Write, keys: &[u8], encrypted: &[u8]) -> io::Result<()> {
-    put_start(output, WITH_KEYS, keys)?;
-    encrypted.chunks(BLOCK_BYTES).chain([&[][..]]).try_for_each(|part| put_block(output, ENCRYPTED, part))
+/// Begins a file whose `keys` are followed by encrypted blocks in place of the state.
+pub(super) fn start_encrypted(output: &mut dyn Write, keys: &[u8]) -> io::Result<()> {
+    put_start(output, WITH_KEYS, keys)
+}
+
+pub(super) fn put_encrypted(output: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
+    put_block(output, ENCRYPTED, bytes)
 }
 
 fn put_start(output: &mut dyn Write, format: u8, keys: &[u8]) -> io::Result<()> {

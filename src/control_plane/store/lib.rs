@@ -11,6 +11,7 @@ mod aging;
 mod applier;
 mod backend;
 mod blocks;
+mod cipher;
 pub mod command;
 mod damage;
 mod datadir;
@@ -57,6 +58,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use self::raft::{Change, ChangeError, MemberStatus, OpenError, Status};
 use self::raft::{Members, RewriteError};
+pub use cipher::SnapshotKey;
 pub use command::{Action, Command, CommandError, Expect, Outcome, Payload, Write};
 use damage::Damages;
 pub use damage::{Damage, Part, Remedy};
@@ -194,14 +196,14 @@ pub fn read_snapshot(path: &std::path::Path, seal: &SealRef) -> Result<State, Sn
     snapshot::load(&*SystemDisk::shared(), path, seal).map(|base| base.state)
 }
 
-/// Returns what [`Export::write_encrypted`] has encrypted, or `None` for another snapshot.
-pub fn read_encrypted_snapshot(path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
-    snapshot::encrypted(&*SystemDisk::shared(), path)
+/// As [`read_snapshot`], for a file with which that fails as [`SnapshotError::Encrypted`].
+pub fn read_encrypted_snapshot(path: &Path, key: &SnapshotKey, seal: &SealRef) -> Result<State, SnapshotError> {
+    snapshot::load_encrypted(&*SystemDisk::shared(), path, key, seal).map(|base| base.state)
 }
 
-/// As [`read_snapshot`], for the decrypted result of [`read_encrypted_snapshot`].
-pub fn read_decrypted_snapshot(bytes: &[u8], path: &Path, seal: &SealRef) -> Result<State, SnapshotError> {
-    snapshot::load_decrypted(bytes, path, seal).map(|base| base.state)
+/// Makes the file of [`Export::write_encrypted`] from that of [`Export::write`], without encoding anything again.
+pub fn encrypt_snapshot(from: &Path, to: &Path, keys: &[u8], key: &SnapshotKey) -> Result<(), SnapshotError> {
+    snapshot::encrypt(&*SystemDisk::shared(), from, to, keys, key)
 }
 
 /// The keys that [`Export::write`] put into a snapshot file. `None` for the snapshots of earlier versions.
@@ -244,17 +246,20 @@ impl Export {
         Ok(revision)
     }
 
-    /// As [`Self::write`], but everything after `keys` passes through `encrypt`.
+    /// As [`Self::write`], but everything after `keys` is encrypted with `key`.
     pub async fn write_encrypted(
         self,
         path: PathBuf,
         compress: bool,
         keys: Vec<u8>,
-        encrypt: impl FnOnce(&[u8]) -> std::io::Result<Vec<u8>> + Send + 'static,
+        key: SnapshotKey,
     ) -> Result<(), SnapshotError> {
         let packing = if compress { snapshot::Packing::Gzip } else { snapshot::Packing::None };
-        let disk = SystemDisk::shared();
-        let write = move || snapshot::export_encrypted(&*disk, &path, &self.base, &keys, &*self.seal, packing, encrypt);
+        let write = move || {
+            snapshot::export_encrypted(&*SystemDisk::shared(), &path, &keys, &key, |output| {
+                snapshot::write(output, &self.base, &[], &*self.seal, packing)
+            })
+        };
         Scope::blocking(write).await.map(drop)
     }
 }

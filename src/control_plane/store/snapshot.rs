@@ -12,6 +12,7 @@ use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
 use super::blocks::{self, Block, Failure, Head};
+use super::cipher::{Decryptor, Encryptor, SnapshotKey};
 use super::files::{Disk, DiskFile};
 use super::snapshot_state::{Loader, SnapshotState, Summary};
 use super::wire::WireError;
@@ -105,33 +106,44 @@ pub(super) fn export(
     seal: &dyn Seal,
     packing: Packing,
 ) -> Result<Summary, SnapshotError> {
-    put(disk, path, packing, |output| blocks::write(output, base, keys, seal, packing == Packing::Blocks))
+    put(disk, path, |output| write(output, base, keys, seal, packing))
 }
 
-/// As [`export`]. The file has `keys`, and then what `encrypt` makes of a compressed snapshot.
-pub(super) fn export_encrypted(
+/// Writes a durable file with `keys`, and then what `content` writes, encrypted. On failure no file is left.
+pub(super) fn export_encrypted<T>(
     disk: &dyn Disk,
     path: &Path,
-    base: &SnapshotState,
     keys: &[u8],
-    seal: &dyn Seal,
-    packing: Packing,
-    encrypt: impl FnOnce(&[u8]) -> io::Result<Vec<u8>>,
-) -> Result<Summary, SnapshotError> {
-    put(disk, path, packing, |output| {
-        let mut inner = GzEncoder::new(Vec::new(), Compression::default());
-        let summary = blocks::write(&mut inner, base, &[], seal, false)?;
-        blocks::write_encrypted(output, keys, &encrypt(&inner.finish()?)?)?;
-        Ok(summary)
+    key: &SnapshotKey,
+    content: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
+) -> Result<T, SnapshotError> {
+    put(disk, path, |output| {
+        blocks::start_encrypted(output, keys)?;
+        let mut encryptor = Encryptor::new(output, key);
+        let written = content(&mut encryptor)?;
+        encryptor.finish()?;
+        Ok(written)
     })
 }
 
-fn put(
+/// Writes the bytes of the snapshot at `from` to `to` as [`export_encrypted`] does.
+pub(super) fn encrypt(
+    disk: &dyn Disk,
+    from: &Path,
+    to: &Path,
+    keys: &[u8],
+    key: &SnapshotKey,
+) -> Result<(), SnapshotError> {
+    let file = disk.open(from, false).map_err(|source| unreadable(from, source))?;
+    let mut input = BufReader::with_capacity(READ_BYTES, FileReader { file, offset: 0 });
+    export_encrypted(disk, to, keys, key, |output| Ok(io::copy(&mut input, output)?)).map(drop)
+}
+
+fn put<T>(
     disk: &dyn Disk,
     path: &Path,
-    packing: Packing,
-    content: impl FnOnce(&mut dyn Write) -> Result<Summary, Failure>,
-) -> Result<Summary, SnapshotError> {
+    content: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
+) -> Result<T, SnapshotError> {
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => SnapshotError::Full { path: path.to_owned() },
         _ => SnapshotError::Write { path: path.to_owned(), source },
@@ -140,8 +152,13 @@ fn put(
     partial.push(PARTIAL);
     let partial = PathBuf::from(partial);
     let place = || disk.rename(&partial, path).and_then(|()| disk.sync_dir(path.parent().unwrap_or(Path::new("/"))));
-    let written = disk.create(&partial).map_err(Failure::Io).and_then(|file| write(file, packing, content));
-    let written = written.and_then(|summary| place().map(|()| summary).map_err(Failure::Io));
+    let written = disk.create(&partial).map_err(Failure::Io).and_then(|file| {
+        let mut output = FileWriter { file, offset: 0 };
+        let written = content(&mut output)?;
+        output.file.sync()?;
+        Ok(written)
+    });
+    let written = written.and_then(|written| place().map(|()| written).map_err(Failure::Io));
     written.inspect_err(|_| drop(disk.remove(&partial))).map_err(|failure| match failure {
         Failure::Io(source) => failed(source),
         Failure::Seal(source) => SnapshotError::Seal { path: path.to_owned(), source },
@@ -180,27 +197,19 @@ pub(super) fn load(disk: &dyn Disk, path: &Path, seal: &SealRef) -> Result<Snaps
     load_from(open_blocks(disk, path)?, path, seal)
 }
 
-/// As [`load`], for what [`export_encrypted`] has passed to its `encrypt`.
-pub(super) fn load_decrypted(bytes: &[u8], path: &Path, seal: &SealRef) -> Result<SnapshotState, SnapshotError> {
-    load_from(after_head(Box::new(MultiGzDecoder::new(bytes)), path)?, path, seal)
+/// As [`load`], for a file of [`export_encrypted`].
+pub(super) fn load_encrypted(
+    disk: &dyn Disk,
+    path: &Path,
+    key: &SnapshotKey,
+    seal: &SealRef,
+) -> Result<SnapshotState, SnapshotError> {
+    let mut outer = open_blocks(disk, path)?;
+    first_keys(&mut *outer, path)?;
+    load_from(after_head(Decryptor::new(outer, key.clone()), path)?, path, seal)
 }
 
-/// Returns the encrypted part of the snapshot at `path`, or `None` if the snapshot is not encrypted as a whole.
-pub(super) fn encrypted(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
-    let mut input = open_blocks(disk, path)?;
-    let mut bytes = Vec::new();
-    loop {
-        let block = blocks::next(&mut *input).map_err(|source| unreadable(path, source))?;
-        match block.map_err(|source| damaged(path, source))? {
-            block if block.is_keys() => (),
-            block if !block.is_encrypted() => return Ok(None),
-            block if block.bytes.is_empty() => return Ok(Some(bytes)),
-            block => bytes.extend(block.bytes),
-        }
-    }
-}
-
-fn load_from(input: Box<dyn Read + '_>, path: &Path, seal: &SealRef) -> Result<SnapshotState, SnapshotError> {
+fn load_from(input: Box<dyn Read>, path: &Path, seal: &SealRef) -> Result<SnapshotState, SnapshotError> {
     let damaged = |source| damaged(path, source);
     let mut loader = Loader::new(seal.clone());
     let summary = read(input, path, |block| block.records(|record| loader.add(record).map(drop)).map_err(damaged))?;
@@ -215,15 +224,18 @@ pub(super) fn check(disk: &dyn Disk, path: &Path) -> Result<Summary, SnapshotErr
 
 /// The keys that were saved with the snapshot at `path`, if any.
 pub(super) fn keys(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
-    let mut input = open_blocks(disk, path)?;
-    let first = blocks::next(&mut *input).map_err(|source| unreadable(path, source))?;
+    first_keys(&mut *open_blocks(disk, path)?, path)
+}
+
+fn first_keys(input: &mut dyn Read, path: &Path) -> Result<Option<Vec<u8>>, SnapshotError> {
+    let first = blocks::next(input).map_err(|source| unreadable(path, source))?;
     let first = first.map_err(|source| damaged(path, source))?;
     Ok(first.is_keys().then_some(first.bytes))
 }
 
 /// Calls `take` for each block of records and returns the summary.
 fn read(
-    mut input: Box<dyn Read + '_>,
+    mut input: Box<dyn Read>,
     path: &Path,
     mut take: impl FnMut(&Block) -> Result<(), SnapshotError>,
 ) -> Result<Vec<u8>, SnapshotError> {
@@ -251,10 +263,12 @@ fn read(
 
 /// Opens the file and reads its header.
 fn open_blocks(disk: &dyn Disk, path: &Path) -> Result<Box<dyn Read>, SnapshotError> {
-    after_head(open(disk, path).map_err(|source| unreadable(path, source))?, path)
+    let file = disk.open(path, false).map_err(|source| unreadable(path, source))?;
+    after_head(FileReader { file, offset: 0 }, path)
 }
 
-fn after_head<'a>(mut input: Box<dyn Read + 'a>, path: &Path) -> Result<Box<dyn Read + 'a>, SnapshotError> {
+fn after_head(input: impl Read + 'static, path: &Path) -> Result<Box<dyn Read>, SnapshotError> {
+    let mut input = decompressed(input).map_err(|source| unreadable(path, source))?;
     match blocks::head(&mut *input).map_err(|source| unreadable(path, source))? {
         Head::Known => Ok(input),
         Head::Newer(found) => Err(SnapshotError::Newer { path: path.to_owned(), found }),
@@ -263,6 +277,10 @@ fn after_head<'a>(mut input: Box<dyn Read + 'a>, path: &Path) -> Result<Box<dyn 
 }
 
 fn unreadable(path: &Path, source: io::Error) -> SnapshotError {
+    let source = match source.downcast::<WireError>() {
+        Ok(of_decryptor) => return damaged(path, of_decryptor),
+        Err(source) => source,
+    };
     match source.kind() {
         io::ErrorKind::UnexpectedEof => damaged(path, WireError::Short { what: "a snapshot" }),
         io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
@@ -279,34 +297,33 @@ fn damaged(path: &Path, source: WireError) -> SnapshotError {
     }
 }
 
-fn open(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn Read>> {
-    let file = disk.open(path, false)?;
+fn decompressed(mut input: impl Read + 'static) -> io::Result<Box<dyn Read>> {
     let mut start = [0; GZIP.len()];
-    let is_gzip = file.read_at(&mut start, 0)? == GZIP.len() && start == GZIP;
-    let reader = FileReader { file, offset: 0 };
-    Ok(match is_gzip {
-        true => Box::new(MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, reader))),
-        false => Box::new(reader),
+    input.read_exact(&mut start)?;
+    let input = io::Cursor::new(start).chain(input);
+    Ok(match start == GZIP {
+        true => Box::new(MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, input))),
+        false => Box::new(input),
     })
 }
 
-fn write(
-    file: Box<dyn DiskFile>,
+/// Writes the bytes of a snapshot file.
+pub(super) fn write(
+    output: &mut dyn Write,
+    base: &SnapshotState,
+    keys: &[u8],
+    seal: &dyn Seal,
     packing: Packing,
-    content: impl FnOnce(&mut dyn Write) -> Result<Summary, Failure>,
 ) -> Result<Summary, Failure> {
-    let mut output = FileWriter { file, offset: 0 };
-    let summary = match packing {
-        Packing::None | Packing::Blocks => content(&mut output)?,
+    match packing {
+        Packing::None | Packing::Blocks => blocks::write(output, base, keys, seal, packing == Packing::Blocks),
         Packing::Gzip => {
             let mut packed = GzEncoder::new(output, Compression::default());
-            let summary = content(&mut packed)?;
-            output = packed.finish()?;
-            summary
+            let summary = blocks::write(&mut packed, base, keys, seal, false)?;
+            packed.finish()?;
+            Ok(summary)
         }
-    };
-    output.file.sync()?;
-    Ok(summary)
+    }
 }
 
 struct FileWriter {

@@ -250,6 +250,35 @@ async fn renewals_between_writes_replay_at_the_same_revisions() {
 }
 
 #[tokio::test]
+async fn an_encrypted_snapshot_shows_only_its_keys_and_opens_only_whole() {
+    let fixture = TestStore::with(small_log).await;
+    many(&fixture, 10).await;
+    let [plain, copied, direct] = ["plain", "copied", "direct"].map(|name| fixture.dir.path().join(name));
+    let (key, seal) = (crate::SnapshotKey::of("sesame"), NoSeal::shared());
+
+    for compress in [true, false] {
+        let export = fixture.store.export();
+        export.clone().write(plain.clone(), compress, b"keys".into()).await.unwrap();
+        crate::encrypt_snapshot(&plain, &copied, b"keys", &key).unwrap();
+        export.write_encrypted(direct.clone(), compress, b"keys".into(), key.clone()).await.unwrap();
+
+        for file in [&copied, &direct] {
+            assert_eq!(read_snapshot_keys(file).unwrap().unwrap(), b"keys");
+            assert!(matches!(read_snapshot(file, &seal), Err(crate::SnapshotError::Encrypted { .. })));
+            assert_eq!(show_state(&crate::read_encrypted_snapshot(file, &key, &seal).unwrap()), fixture.shown());
+
+            let is_damaged = |key: &crate::SnapshotKey| {
+                matches!(crate::read_encrypted_snapshot(file, key, &seal), Err(crate::SnapshotError::Damaged { .. }))
+            };
+            assert!(is_damaged(&crate::SnapshotKey::of("other")));
+            let whole = std::fs::read(file).unwrap();
+            std::fs::write(file, &whole[..whole.len() - 1]).unwrap();
+            assert!(is_damaged(&key));
+        }
+    }
+}
+
+#[tokio::test]
 async fn restoring_a_snapshot_recovers_objects_and_advances_the_revision() {
     let fixture = TestStore::with(small_log).await;
     many(&fixture, 10).await;
