@@ -99,13 +99,13 @@ async fn start(root: &Scope, mut config: ServerConfig) -> Result<Store> {
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
     let site = Arc::new(site);
     site.start(&http, seed.clone());
-    let certificates = ServerCertificates::new(pki, peer_client.clone(), None);
+    let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), None);
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: SystemClock::shared(), node, recorder: None }.start(&http);
     skiff_apiserver::server::serve(site, listener, tls, config.node.containment.connection_limits(), &http);
     if store.is_outside() {
         cluster::join_members(&peer_client, &store, seed).await?;
     }
-    skiff_status::monitor_witness(&http, &config, store.clone(), &peer_client)?;
+    skiff_status::monitor_witness(&http, &config, store.clone(), &peer_client, pki)?;
     Ok(store)
 }

@@ -2,9 +2,11 @@
 //!
 //! An alert leaves the site, so it has no text that a tenant's program may have written.
 
+use super::credentials::ROTATION_MISSED;
 use super::failover::{CROWDED, NOT_FAILED_OVER};
 use super::redact::redact;
 use super::report::{Problem, Severity};
+use super::sole_copies::{NOT_BACKED_UP, ON_OWN_DISK};
 use skiff_alerts::{Alert, Observation, Unknown};
 use skiff_diagnosis::Diagnosis;
 use skiff_failover::suspicion;
@@ -19,7 +21,9 @@ const MACHINE_DOWN: [&str; 3] = [suspicion::CONDITION, "NodeNotReady", "ServerDo
 /// These follow from a machine that is down.
 const CONSEQUENCES: [&str; 2] = ["NoFaultTolerance", NOT_FAILED_OVER];
 /// Beside the problems of claims, these come from the examinations that can run out of time.
-const OF_OBJECTS: [&str; 8] = [
+const OF_OBJECTS: [&str; 10] = [
+    NOT_BACKED_UP,
+    ROTATION_MISSED,
     "AlertsDiffer",
     "ClocksDiffer",
     "MoreProblems",
@@ -30,7 +34,7 @@ const OF_OBJECTS: [&str; 8] = [
     "ServiceMisallocated",
 ];
 /// Only `skiff status` mentions these.
-const UNSENT: [&str; 3] = [CROWDED, NOT_DELIVERED, NOT_EXAMINED];
+const UNSENT: [&str; 4] = [CROWDED, NOT_DELIVERED, NOT_EXAMINED, ON_OWN_DISK];
 
 /// The problems that only this server or witness knows.
 pub fn of_machine(problems: &[Problem], name: &str) -> Observation {

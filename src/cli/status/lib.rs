@@ -25,6 +25,7 @@ mod redact;
 mod report;
 mod serve;
 mod snapshots;
+mod sole_copies;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use super::credentials::{self, Authorities};
 use super::problems::{NO_LEADER, REJECTED};
 use super::report::Problem;
 use skiff_cluster::cluster::{ClusterServer, HEALTH, Member};
@@ -24,6 +25,8 @@ pub struct Described {
     pub time: Timestamp,
     pub problems: Vec<Problem>,
     pub sends_alerts: bool,
+    /// The previous release does not say.
+    pub authorities: Option<Authorities>,
 }
 
 pub struct Answer {
@@ -31,6 +34,7 @@ pub struct Answer {
     ahead_secs: i64,
     problems: Vec<Problem>,
     sends_alerts: bool,
+    authorities: Option<Authorities>,
 }
 
 /// Asks all `members` at once.
@@ -41,9 +45,9 @@ pub async fn ask(server: &ClusterServer, members: &[Member]) -> Vec<Answer> {
 
 async fn ask_one(server: &ClusterServer, member: &Member) -> Option<Answer> {
     let body = server.peer_client.post_to(&member.address, HEALTH, Bytes::new(), ANSWER_TIMEOUT).await.ok()?;
-    let Described { time, problems, sends_alerts } = serde_json::from_slice(&body).ok()?;
+    let Described { time, problems, sends_alerts, authorities } = serde_json::from_slice(&body).ok()?;
     let ahead_secs = time.as_secs() - server.api.now().as_secs();
-    Some(Answer { name: member.name.clone(), ahead_secs, problems, sends_alerts })
+    Some(Answer { name: member.name.clone(), ahead_secs, problems, sends_alerts, authorities })
 }
 
 /// Leaves out what is `known`, such as the expiry of a CA that all members share.
@@ -71,6 +75,11 @@ pub fn of_receivers(answers: &[Answer], own: &str, own_sends: bool) -> Option<Pr
     (1..=answers.len())
         .contains(&mute.len())
         .then(|| Problem::warning("AlertsDiffer", message, "Set it on all servers and witnesses."))
+}
+
+/// Names the members that have missed a step of a rotation, which this server with the authorities `own` has taken.
+pub fn of_rotation(answers: &[Answer], own: &Authorities) -> Vec<Problem> {
+    answers.iter().filter_map(|it| credentials::of_member(&it.name, it.authorities.as_ref()?, own)).collect()
 }
 
 /// Describes each member whose clock differs from that of the server `own`.
@@ -127,7 +136,8 @@ mod tests {
     #[test]
     fn a_member_without_a_receiver_is_named_only_if_another_has_one() {
         let message = |own_sends, sends_alerts| {
-            let other = Answer { name: "b".into(), ahead_secs: 0, problems: Vec::new(), sends_alerts };
+            let other =
+                Answer { name: "b".into(), ahead_secs: 0, problems: Vec::new(), sends_alerts, authorities: None };
             of_receivers(&[other], "a", own_sends).map(|problem| problem.message)
         };
         assert_eq!([message(true, true), message(false, false)], [None, None]);
@@ -141,7 +151,7 @@ mod tests {
         let theirs =
             vec![shared(), Problem::error(NO_LEADER, "none", ""), Problem::error("DiskFull", "it is full", "")];
         let found = problems(
-            vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs, sends_alerts: false }],
+            vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs, sends_alerts: false, authorities: None }],
             &[shared()],
         );
         let found = Vec::from_iter(found.iter().map(|it| (it.subject.as_str(), it.message.as_str())));

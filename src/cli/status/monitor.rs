@@ -15,6 +15,7 @@ use http::Method;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
+use super::credentials::{self, Authorities};
 use super::members::Described;
 use super::process::Process;
 use super::report::{Datastore, Problem, Severity};
@@ -28,6 +29,7 @@ use skiff_cluster::cluster::{MemberHealth, PeerClient};
 use skiff_config::ServerConfig;
 use skiff_diagnosis::Diagnosis;
 use skiff_object::{Reason, Status, Timestamp};
+use skiff_security::pki::Pki;
 use skiff_store::Store;
 
 const LEDGER_FILE: &str = "server/alerts.json";
@@ -44,6 +46,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub trait Examiner: Send + Sync + 'static {
     fn machine(&self) -> BoxFuture<'_, Vec<Problem>>;
+
+    fn authorities(&self) -> Authorities;
 
     /// Returns `None` if the cluster cannot be examined.
     fn cluster(&self, depth: Depth) -> BoxFuture<'_, Option<ClusterProblems>>;
@@ -76,7 +80,7 @@ pub struct Monitor {
     test_failure: watch::Sender<Option<String>>,
 }
 
-struct Witness(Arc<Monitor>, PeerClient);
+struct Witness(Arc<Monitor>, PeerClient, Arc<Pki>);
 
 /// Answers the other members.
 struct OwnHealth {
@@ -90,9 +94,15 @@ pub async fn test_alerts(kubeconfig: &Path) -> Result<()> {
     skiff_admin::output::print(String::from_utf8_lossy(&answer).into_owned())
 }
 
-pub fn monitor_witness(scope: &Scope, config: &ServerConfig, store: Store, peer_client: &PeerClient) -> Result<()> {
+pub fn monitor_witness(
+    scope: &Scope,
+    config: &ServerConfig,
+    store: Store,
+    peer_client: &PeerClient,
+    pki: Arc<Pki>,
+) -> Result<()> {
     let monitor = Monitor::new(config, store)?;
-    monitor.start(scope, Arc::new(Witness(monitor.clone(), peer_client.clone())), None, peer_client);
+    monitor.start(scope, Arc::new(Witness(monitor.clone(), peer_client.clone(), pki)), None, peer_client);
     Ok(())
 }
 
@@ -268,7 +278,12 @@ impl MemberHealth for OwnHealth {
     fn describe(&self) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async {
             let problems = self.examiner.machine().await;
-            let described = Described { time: self.monitor.now(), problems, sends_alerts: self.monitor.sends_alerts() };
+            let described = Described {
+                time: self.monitor.now(),
+                problems,
+                sends_alerts: self.monitor.sends_alerts(),
+                authorities: Some(self.examiner.authorities()),
+            };
             // Strings and a time always serialize.
             serde_json::to_vec(&described).unwrap_or_default()
         })
@@ -289,12 +304,17 @@ impl Examiner for Witness {
             found.extend(problems::of_store(&store.health().borrow(), Datastore::Embedded));
             found.extend(problems::of_damages(store));
             found.extend(problems::of_components());
+            found.extend(credentials::of_staged(&self.2, "witness"));
             found.extend(self.0.problems());
 
             let lost_quorum = || (!store.has_quorum()).then(|| problems::no_leader(&[]));
             found.extend(self.1.rejection().as_deref().map(problems::rejected).or_else(lost_quorum));
             found
         })
+    }
+
+    fn authorities(&self) -> Authorities {
+        Authorities::of(&self.2)
     }
 
     fn cluster(&self, _: Depth) -> BoxFuture<'_, Option<ClusterProblems>> {

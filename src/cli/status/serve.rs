@@ -13,13 +13,16 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::bucket::Bucket;
+use super::credentials::Authorities;
 use super::monitor::{ClusterProblems, Depth, Examiner, Monitor};
 use super::process::Process;
 use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
-use super::volumes::{self, Backups, Objects};
+use super::sole_copies::Backups;
+use super::volumes::{self, Objects};
 use super::{ALERT_TEST_PATH, DIAGNOSIS_PATH, PATH, alerts, failover, machine, members, pods, problems, workloads};
 use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::extension::{self, Extension, Reply};
+use skiff_backup::repositories::VolumeBackupConfig;
 use skiff_backup::{Backup, SnapshotSchedule};
 use skiff_base::address;
 use skiff_base::service::Scope;
@@ -61,7 +64,7 @@ pub struct StatusServer {
     other_routes: Router,
     process: Process,
     schedule: Option<SnapshotSchedule>,
-    backups: Backups,
+    backups: Option<VolumeBackupConfig>,
     bucket: Option<Bucket>,
     has_node: bool,
     issues_certificates: bool,
@@ -100,6 +103,10 @@ impl Examiner for StatusServer {
             found.extend(peer_client.rejection().as_deref().map(problems::rejected).or_else(lost_quorum));
             found
         })
+    }
+
+    fn authorities(&self) -> Authorities {
+        Authorities::of(&self.cluster().pki)
     }
 
     fn cluster(&self, depth: Depth) -> BoxFuture<'_, Option<ClusterProblems>> {
@@ -166,7 +173,7 @@ impl StatusServer {
             other_routes: neighbours.other_routes,
             process: Process::of_server(config),
             schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
-            backups: if config.volume_backups.is_some() { Backups::On } else { Backups::Off },
+            backups: config.volume_backups.clone(),
             bucket: Bucket::of(config),
             has_node: config.run_node,
             virtual_ips: config.load_balancer.control_plane_vip.clone(),
@@ -283,6 +290,7 @@ impl StatusServer {
         // A member that is late is left out, as is one that does not answer.
         let answers = answers.unwrap_or_default();
         report.add(members::of_receivers(&answers, &self.process.name, self.monitor.sends_alerts()));
+        report.add(members::of_rotation(&answers, &self.authorities()));
         let mut skews = members::skews(&answers, &self.process.name);
         match of_leases {
             Ok(of_nodes) => skews.extend(of_nodes),
@@ -367,11 +375,12 @@ impl StatusServer {
             nodes: self.all(&NODE),
         };
 
-        let backups = self.backups;
+        let config = self.backups.clone();
+        let node = self.process.name.clone();
         let now = self.cluster().api.now();
         Scope::blocking(move || {
-            let mut found = volumes::problems(&objects, backups, now);
-            if backups == Backups::On
+            let mut found = volumes::problems(&objects, &Backups::of(config.as_ref(), &node), now);
+            if config.is_some()
                 && let Err(error) = skiff_restic::installed()
             {
                 found.push(Problem::error("ResticMissing", error.to_string(), ""));

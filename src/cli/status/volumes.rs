@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::backups::{self, Completed};
 use super::report::{Problem, Published};
+use super::sole_copies::{self, Backups};
 use skiff_client::ObjectView;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::matching::is_reachable;
@@ -19,14 +20,6 @@ const MESSAGE_CHARS_MAX: usize = 500;
 const FAILURE_SHOWN_SECS: i64 = 24 * 3600;
 const STUCK_AFTER_SECS: i64 = 15 * 60;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Backups {
-    /// What volumes still say of their backups does not count.
-    #[default]
-    Off,
-    On,
-}
-
 #[derive(Default)]
 pub struct Objects {
     pub volumes: Vec<ObjectRef>,
@@ -38,7 +31,7 @@ pub struct Objects {
 }
 
 /// Reads every volume, so it may take long.
-pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Problem> {
+pub fn problems(objects: &Objects, backups: &Backups, now: Timestamp) -> Vec<Problem> {
     let volumes = objects.volumes.iter().filter_map(Volume::new);
     let volumes: Vec<Volume> =
         volumes.filter(|volume| path_of(volume).is_some() && volume.status.phase == "Bound").collect();
@@ -53,6 +46,7 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
     let completed = Completed::of(&objects.backups);
 
     let mut found = Vec::new();
+    let mut bound = Vec::new();
     for volume in &volumes {
         let Some(claim) = &volume.spec.claim_ref else { continue };
         let name = format!("{}/{}", claim.namespace, claim.name);
@@ -76,9 +70,10 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
         }
 
         let claim = claims.get(volume.claim_uid()).and_then(|claim| Claim::new(claim));
-        if let Some(claim) = claim.filter(|_| backups == Backups::On) {
-            own.extend(backups::problems(&claim, volume, &completed, now));
+        if let Some(claim) = claim.as_ref().filter(|_| *backups != Backups::Off) {
+            own.extend(backups::problems(claim, volume, &completed, now));
         }
+        bound.extend(claim.map(|claim| (claim, volume)));
         found.extend(own.into_iter().map(|problem| problem.about("claim", &name)));
     }
     found.extend(of_requests(&objects.requests, now));
@@ -90,6 +85,7 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
         let more = Problem::error("MoreProblems", message, "Run `skiff volume list`.");
         found.push(Problem { severity: rest[0].severity, ..more });
     }
+    found.extend(sole_copies::problems(&bound, backups, now));
     found
 }
 
@@ -147,6 +143,8 @@ mod tests {
     use skiff_object::{Key, Object, Revision};
     use skiff_volume_api::backups::{BACKUP_STATE, FREEZE_TIMEOUT, SCHEDULE, VOLUME_BACKUP};
 
+    const ON: Backups = Backups::On { has_schedule: true, on_disk_of: None };
+
     fn object(key: &str, tree: Value) -> ObjectRef {
         Object::new(Key::parse(key).unwrap(), Revision(1), tree.to_string().into())
     }
@@ -173,33 +171,33 @@ mod tests {
 
     /// One hour after the epoch.
     fn reasons(objects: &Objects, backups: Backups) -> String {
-        let found = problems(objects, backups, Timestamp::from_secs(3600));
+        let found = problems(objects, &backups, Timestamp::from_secs(3600));
         found.iter().map(|problem| problem.reason.as_str()).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn failed_and_overdue_backups_count_while_backups_are_on() {
-        assert_eq!(reasons(&cluster(json!({"overdueTime": "1970-01-01T02:00:00Z"})), Backups::On), "");
-        assert_eq!(reasons(&cluster(json!({"overdueTime": "1970-01-01T00:30:00Z"})), Backups::On), "BackupOverdue");
+        assert_eq!(reasons(&cluster(json!({"overdueTime": "1970-01-01T02:00:00Z"})), ON), "");
+        assert_eq!(reasons(&cluster(json!({"overdueTime": "1970-01-01T00:30:00Z"})), ON), "BackupOverdue");
 
         let failing = cluster(json!({"backupError": "x", "repositoryError": "y"}));
-        assert_eq!(reasons(&failing, Backups::On), "BackupFailed BackupRepositoryError");
-        assert_eq!(reasons(&failing, Backups::Off), "");
+        assert_eq!(reasons(&failing, ON), "BackupFailed BackupRepositoryError");
+        assert_eq!(reasons(&failing, Backups::Off), "ClaimsNotBackedUp");
     }
 
     #[test]
     fn a_backup_that_is_weaker_than_asked_for_is_a_problem() {
         let time = "1970-01-01T00:30:00Z";
         let live = || cluster(json!({"consistency": "Live", "lastBackupTime": time}));
-        assert_eq!(reasons(&live(), Backups::On), "BackupInconsistent");
+        assert_eq!(reasons(&live(), ON), "BackupInconsistent");
         let never_frozen = vec![claim(json!({FREEZE_TIMEOUT: "0s"}))];
-        assert_eq!(reasons(&Objects { claims: never_frozen, ..live() }, Backups::On), "");
+        assert_eq!(reasons(&Objects { claims: never_frozen, ..live() }, ON), "");
 
         let status = json!({"phase": "Completed", "repository": "c1/shop/db_u1", "startTime": time, "message": "x"});
         let backup =
             Object::new(VOLUME_BACKUP.key("shop", "b"), Revision(1), json!({"status": status}).to_string().into());
         let frozen = cluster(json!({"consistency": "Frozen", "lastBackupTime": time}));
-        assert_eq!(reasons(&Objects { backups: vec![backup], ..frozen }, Backups::On), "BackupWarning");
+        assert_eq!(reasons(&Objects { backups: vec![backup], ..frozen }, ON), "BackupWarning");
     }
 
     #[test]
@@ -207,25 +205,42 @@ mod tests {
         let spec = json!({"local": {"path": "/s/v"}, "claimRef": {"namespace": "shop", "name": "db", "uid": "u1"}});
         let volume = object("persistentvolumes//v", json!({"spec": spec, "status": {"phase": "Bound"}}));
         let mut objects = Objects { volumes: vec![volume], ..cluster(json!({})) };
-        assert_eq!(reasons(&objects, Backups::On), "VolumeNotBackedUp");
-        assert_eq!(reasons(&objects, Backups::Off), "");
+        assert_eq!(reasons(&objects, ON), "VolumeNotBackedUp");
+        assert_eq!(reasons(&objects, Backups::Off), "ClaimsNotBackedUp");
 
         objects.claims = vec![claim(json!({SCHEDULE: "never"}))];
-        assert_eq!(reasons(&objects, Backups::On), "");
+        assert_eq!(reasons(&objects, ON), "");
+    }
+
+    #[test]
+    fn data_that_no_other_machine_has_is_a_warning_until_its_owner_declines_backups() {
+        let unscheduled = || Backups::On { has_schedule: false, on_disk_of: None };
+        let on_disk_of = |node: &str| Backups::On { has_schedule: true, on_disk_of: Some(node.into()) };
+        let all = |objects: &Objects| {
+            [Backups::Off, unscheduled(), on_disk_of("a"), on_disk_of("b")].map(|backups| reasons(objects, backups))
+        };
+        let with_schedule = |text: &str| Objects { claims: vec![claim(json!({SCHEDULE: text}))], ..cluster(json!({})) };
+
+        assert_eq!(all(&cluster(json!({}))), ["ClaimsNotBackedUp", "ClaimsNotBackedUp", "DestinationOnOwnDisk", ""]);
+        assert_eq!(all(&with_schedule("@daily")), ["ClaimsNotBackedUp", "", "DestinationOnOwnDisk", ""]);
+        assert_eq!(all(&with_schedule("never")), ["", "", "", ""]);
+
+        let saved_at = |time: &str| reasons(&cluster(json!({"lastBackupTime": time})), unscheduled());
+        assert_eq!([saved_at("1969-12-30T00:00:00Z"), saved_at("1969-12-01T00:00:00Z")], ["", "ClaimsNotBackedUp"]);
     }
 
     #[test]
     fn a_volume_is_lost_with_its_node_or_while_a_pod_lacks_its_directory() {
-        assert_eq!(reasons(&Objects { nodes: Vec::new(), ..cluster(json!({})) }, Backups::Off), "VolumeLost");
+        assert_eq!(reasons(&Objects { nodes: Vec::new(), ..cluster(json!({})) }, ON), "VolumeLost");
         let renamed = object("nodes//b", json!({"metadata": {"labels": {"kubernetes.io/hostname": "a"}}}));
-        assert_eq!(reasons(&Objects { nodes: vec![renamed], ..cluster(json!({})) }, Backups::Off), "");
+        assert_eq!(reasons(&Objects { nodes: vec![renamed], ..cluster(json!({})) }, ON), "");
 
         let missing_on = |node: &str, path: &str| {
             let published = json!({"version": "", "problems": [], "missingDirectories": [path]}).to_string();
             let mut objects = cluster(json!({}));
             let metadata = json!({"labels": {"kubernetes.io/hostname": node}, "annotations": {NODE_HEALTH: published}});
             objects.nodes.push(object("nodes//other", json!({"metadata": metadata})));
-            reasons(&objects, Backups::Off)
+            reasons(&objects, ON)
         };
         assert_eq!(missing_on("a", "/s/v"), "VolumeLost");
         assert_eq!([missing_on("a", "/s/before-a-restore"), missing_on("b", "/s/v")], ["", ""]);
@@ -238,7 +253,7 @@ mod tests {
             let metadata = json!({"creationTimestamp": format!("1970-01-01T00:{minute}:00Z")});
             let tree = json!({"metadata": metadata, "spec": {"claimName": "db"}, "status": {"phase": phase, "message": message}});
             objects.requests.push(Object::new(VOLUME_MOVE.key("shop", "m"), Revision(1), tree.to_string().into()));
-            reasons(&objects, Backups::Off)
+            reasons(&objects, ON)
         };
         assert_eq!(add(10, "Failed", "no room"), "VolumeMoveFailed");
         assert_eq!(add(11, "Copying", ""), "");

@@ -45,6 +45,8 @@ def check_status(cluster: Cluster) -> Iterator[str]:
             is_expected |= cluster.may_have_diverged and problem["reason"] == "SnapshotsDiverged"
             # Only fail-over spreads replicas again after a fault.
             is_expected |= problem["reason"] == "ReplicasOnOneNode"
+            # The soak has no destination, or one on the disk that all hosts share.
+            is_expected |= problem["reason"] in ("ClaimsNotBackedUp", "DestinationOnOwnDisk")
             is_expected |= problem["reason"] == "FailoverRefused" and not cluster.has_failover
             if not is_expected and not (is_upgrading and problem["reason"] == "VersionSkew"):
                 yield f"status on {host.name}: {problem['reason']} {problem['message']}"

@@ -83,5 +83,6 @@ sleep 2
 boot
 await "the application after a power cut" '[ "$(starts 2)" = 2 ]'
 is "the original" "$size low high" "$(on_board "$(show_large web)")"
+k annotate pvc --all volume.skiff.io/backup-schedule=never
 await "a clean status" 'on 1 env SKIFF_DATA_DIR=$D/1 skiff status | grep "No problems"'
 tally

@@ -26,6 +26,7 @@ installation() {
   on 1 'test ! -d /run/systemd/system; rc-status --runlevel | grep -x default'
   on 1 './skiff install; . ./application.sh; deploy'
   await_starts 1 1
+  on 1 'kubectl annotate --overwrite pvc --all volume.skiff.io/backup-schedule=never'
   await 1 'skiff status | grep "No problems"'
 }
 

@@ -11,6 +11,7 @@ installation() {
   is "the mode" Enforcing "$(on 1 getenforce)"
   on 1 './skiff install; . ./application.sh; deploy'
   await_starts 1 1
+  on 1 'kubectl annotate --overwrite pvc --all volume.skiff.io/backup-schedule=never'
   await 1 'skiff status | grep "No problems"'
 }
 
