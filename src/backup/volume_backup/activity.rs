@@ -87,7 +87,7 @@ impl Activity {
                     lease.doubt = Doubt::Data;
                 }
             }
-            JobState::BackedUp(_) | JobState::Done => drop(state.leases.remove(job)),
+            JobState::BackedUp(_) | JobState::Done | JobState::Differs { .. } => drop(state.leases.remove(job)),
             JobState::Failed { .. } => {
                 let Some(Lease { repository, doubt, .. }) = state.leases.remove(job) else { return };
                 let doubt = state.failures.get(&repository).map_or(doubt, |earlier| earlier.doubt.max(doubt));

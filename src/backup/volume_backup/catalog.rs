@@ -11,7 +11,6 @@ use skiff_object::names::is_dns1123_subdomain;
 use skiff_restic::{DRAFT_TAG, Snapshot};
 use skiff_volume_api::backups::{BackupPhase, BackupStatus, Consistency, RepositoryId};
 use skiff_volume_api::jobs::LINKS_TAG;
-use skiff_volume_api::last_change::{LAST_CHANGE_TAG, LastChange};
 use skiff_volume_api::newest::{Flaw, Provenance, Rank};
 
 const BACKUP_TAG: &str = "skiff";
@@ -40,8 +39,6 @@ pub struct Listing {
     pub drafts: Vec<String>,
     /// The snapshots that restic could read, each with its parent.
     pub parents: BTreeMap<String, Option<String>>,
-    /// The backups that have recorded the last change of their volume, by their IDs.
-    pub last_changes: BTreeMap<String, LastChange>,
 }
 
 pub enum Correction<'a> {
@@ -124,7 +121,6 @@ impl Listing {
             return;
         }
 
-        self.last_changes.extend(value(LAST_CHANGE_TAG).parse().map(|nanos| (id.to_owned(), LastChange(nanos))));
         let name = value("name=");
         let bytes = bytes.saturating_sub(value(LINKS_TAG).parse().unwrap_or(0));
         self.entries.push(Entry {
@@ -169,7 +165,6 @@ impl Listing {
         self.entries.retain(|entry| !ids.contains(&entry.id));
         self.drafts.retain(|id| !ids.contains(id));
         self.parents.retain(|id, _| !ids.contains(id));
-        self.last_changes.retain(|id, _| !ids.contains(id));
     }
 
     /// `records` are all of the repository's namespace, and older than the listing.

@@ -4,6 +4,7 @@
 //! volumes. See `docs/development/design/volume-backups.md`.
 
 mod activity;
+mod addresses;
 mod catalog;
 mod choice;
 mod generations;
@@ -64,6 +65,7 @@ pub struct Context {
 /// Starts the controllers in tasks of `scope`.
 pub fn start(scope: &Scope, ctx: &Arc<Context>) {
     scope.supervise_with("volume backups", ctx.clone(), |ctx| Box::pin(runner::run(ctx)));
+    scope.supervise_with("addresses of volumes", ctx.clone(), |ctx| Box::pin(addresses::run(ctx)));
     if ctx.backups.is_some() {
         scope.supervise_with("volume repositories", ctx.clone(), |ctx| Box::pin(maintenance::run(ctx)));
         scope.supervise_with("inherited backups", ctx.clone(), |ctx| Box::pin(settlement::run(ctx)));

@@ -408,7 +408,9 @@ impl Runner<'_> {
             JobState::BackedUp(result) if skiff_restic::is_id(&result.snapshot_id) => {
                 self.complete(subject, record, result).await
             }
-            JobState::BackedUp(_) => self.fail(record, "the node has answered with an invalid snapshot ID").await,
+            JobState::BackedUp(_) | JobState::Differs { .. } => {
+                self.fail(record, "the node has answered with an invalid snapshot ID").await
+            }
             JobState::Done => self.fail(record, "the job was cancelled").await,
             JobState::Failed { message } => self.fail(record, &message).await,
         }

@@ -18,7 +18,7 @@ use skiff_restic::Error as ResticError;
 use skiff_volume_api::backups::{
     BackupPhase, Consistency, RelocationPhase, RepositoryId, VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE, VolumeRestore,
 };
-use skiff_volume_api::jobs::{self, JobRequest, JobState, RestoreJob};
+use skiff_volume_api::jobs::{self, Access, JobRequest, JobState, Limits, RestoreJob};
 use skiff_volume_api::newest::{Doubt, Flaw};
 use skiff_volume_api::relocation::Backup;
 
@@ -171,26 +171,34 @@ pub(crate) async fn advance_restore(
     bytes: u64,
     backup: &Backup,
 ) -> Result<JobState, Status> {
-    let backups = ctx.backups.as_ref().ok_or_else(|| unavailable(FindError::NotConfigured))?;
-    let holder = backups.holder(&backup.repository, &backup.snapshot_id).await.map_err(unavailable)?;
-    let access = backups.access(node, &holder, Rights::Read).await.map_err(unavailable)?;
-    if !backups.activity.admit(id, &backup.repository, Rights::Read, ctx.cache.elapsed()) {
-        return Ok(JobState::Waiting);
-    }
-
-    let job = RestoreJob {
-        id: id.into(),
-        path: path.into(),
-        bytes,
-        snapshot_id: backup.snapshot_id.clone(),
-        backup_bytes: backup.bytes,
-        access,
-        limits: backups.config.limits,
+    let request = |access, limits| {
+        let snapshot_id = backup.snapshot_id.clone();
+        let backup_bytes = backup.bytes;
+        let job = RestoreJob { id: id.into(), path: path.into(), bytes, snapshot_id, backup_bytes, access, limits };
+        JobRequest::Restore(job)
     };
-    Ok(match send(ctx, node, id, &JobRequest::Restore(job)).await? {
+    Ok(match advance_reader(ctx, node, id, &backup.repository, &backup.snapshot_id, request).await? {
         JobState::Failed { message } => JobState::Failed { message: format!("backup {}: {message}", backup.name) },
         state => state,
     })
+}
+
+/// One round of a job that reads a snapshot.
+pub(crate) async fn advance_reader(
+    ctx: &Context,
+    node: &str,
+    id: &str,
+    repository: &RepositoryId,
+    snapshot_id: &str,
+    request: impl FnOnce(Access, Limits) -> JobRequest,
+) -> Result<JobState, Status> {
+    let backups = ctx.backups.as_ref().ok_or_else(|| unavailable(FindError::NotConfigured))?;
+    let holder = backups.holder(repository, snapshot_id).await.map_err(unavailable)?;
+    let access = backups.access(node, &holder, Rights::Read).await.map_err(unavailable)?;
+    if !backups.activity.admit(id, repository, Rights::Read, ctx.cache.elapsed()) {
+        return Ok(JobState::Waiting);
+    }
+    send(ctx, node, id, &request(access, backups.config.limits)).await
 }
 
 /// The job has stopped when the answer is neither `Waiting` nor `Running`.

@@ -1,13 +1,25 @@
-//! Whether a directory that has survived its machine is older than the backups of its volume.
+//! Whether a directory that has survived its machine has all that the newest backup of its volume has.
+//!
+//! The leader chooses the backup, and the directory's node compares. Whatever prevents the proof is a doubt.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::Context;
 use crate::catalog::{Entry, Listing};
+use crate::generations::refuse_locked;
 use crate::record::{self, Record};
-use crate::source::{FindError, listing_of};
+use crate::source::{self, FindError, listing_of};
 use skiff_client::identity::{Identity, Kinship};
 use skiff_client::volumes::Claim;
-use skiff_object::Timestamp;
-use skiff_volume_api::last_change::LastChange;
+use skiff_object::{Reason, Timestamp};
+use skiff_volume_api::backups::RepositoryId;
+use skiff_volume_api::jobs::{CompareJob, JobRequest, JobState};
+use skiff_volume_api::relocation::Place;
+
+/// The leader then reports that it waits, and looks whether the request still exists. The node's job goes on.
+const TURN_MAX: Duration = Duration::from_secs(20);
 
 /// Where a directory has been since the restore of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,24 +30,58 @@ pub enum Use {
     Resumed,
 }
 
-/// Returns the name of the claim's newest backup if that may have changes which a directory lacks.
-pub async fn newer_backup(
-    ctx: &Context,
-    claim: &Claim,
-    directory: Option<LastChange>,
-    usage: Use,
-) -> Result<Option<String>, FindError> {
-    let snap = ctx.cache.snapshot();
-    let Some((backups, repository)) = ctx.backups.as_ref().zip(record::repository_of(&snap, claim)) else {
-        return Ok(None);
-    };
-    let identity = Identity::of(&snap).ok_or_else(|| FindError::Unavailable("the cache is not ready".into()))?;
-    let records = Record::all_in(&snap, claim.namespace());
-    let listing = listing_of(backups, &repository).await?;
+pub enum Verdict {
+    /// The volume has no backup, or the directory has all that the newest one has.
+    Current,
+    Pending(String),
+    /// `backup` is the newest one, if that is known.
+    Doubtful {
+        backup: Option<String>,
+        why: String,
+    },
+}
 
-    let newest = newest(&listing, &records, &identity, usage, snap.now());
-    let lacking = newest.filter(|entry| !has_changes_of(directory, entry, &listing));
-    Ok(lacking.map(|entry| entry.record(&records).map_or(entry.name.as_str(), Record::name).to_owned()))
+struct Newest {
+    name: String,
+    repository: RepositoryId,
+    snapshot_id: String,
+}
+
+/// Repeating the call with the same `request_uid` continues the comparison.
+pub async fn judge(ctx: &Context, claim: &Claim, place: &Place, usage: Use, request_uid: &str) -> Verdict {
+    match find_newest(ctx, claim, usage).await {
+        Ok(None) => Verdict::Current,
+        Ok(Some(backup)) => compare(ctx, place, backup, request_uid).await,
+        Err(error) if error.is_permanent() => Verdict::Doubtful { backup: None, why: error.to_string() },
+        Err(error) => Verdict::Pending(error.to_string()),
+    }
+}
+
+async fn find_newest(ctx: &Context, claim: &Claim, usage: Use) -> Result<Option<Newest>, FindError> {
+    record::cached(ctx).await;
+    let snap = ctx.cache.snapshot();
+    let Some(repository) = record::repository_of(&snap, claim) else { return Ok(None) };
+    let identity = Identity::of(&snap).ok_or_else(|| FindError::Unavailable("the cache is not ready".into()))?;
+    let mut records = Record::all_in(&snap, claim.namespace());
+    records.retain(|record| record.status.repository.as_ref() == Some(&repository));
+    let has_backups = records.iter().any(Record::is_completed);
+
+    let Some(backups) = &ctx.backups else {
+        return if has_backups { Err(FindError::NotConfigured) } else { Ok(None) };
+    };
+    refuse_locked(ctx, backups, &repository).await?;
+    let listing = listing_of(backups, &repository).await?;
+    if listing.unreadable().next().is_some() {
+        return Err(FindError::Unlisted("a backup is damaged".into()));
+    }
+    // An empty destination may be a share that is not mounted.
+    if has_backups && listing.ids.is_empty() {
+        return Err(FindError::Unlisted("the destination has none of the claim's backups".into()));
+    }
+
+    let Some(entry) = newest(&listing, &records, &identity, usage, snap.now()) else { return Ok(None) };
+    let name = entry.record(&records).map_or(entry.name.as_str(), Record::name).to_owned();
+    Ok(Some(Newest { name, repository, snapshot_id: entry.id.clone() }))
 }
 
 fn newest<'a>(
@@ -52,10 +98,32 @@ fn newest<'a>(
     listing.entries.iter().filter(is_earlier_data).max_by_key(|entry| entry.rank(now))
 }
 
-/// A backup of version 0.4.0 has not recorded its last change, so it is no evidence against a directory. Its start time
-/// cannot stand in, or every idle volume would stop the restore.
-fn has_changes_of(directory: Option<LastChange>, entry: &Entry, listing: &Listing) -> bool {
-    listing.last_changes.get(&entry.id).is_none_or(|needed| directory.is_some_and(|found| found.covers(*needed)))
+async fn compare(ctx: &Context, place: &Place, backup: Newest, request_uid: &str) -> Verdict {
+    let Newest { name, repository, snapshot_id } = backup;
+    let id = format!("compare-{request_uid}-{snapshot_id:.16}");
+    let request = |access, limits| {
+        let (id, snapshot_id) = (id.clone(), snapshot_id.clone());
+        JobRequest::Compare(CompareJob { id, path: place.path.clone(), snapshot_id, access, limits })
+    };
+
+    // A node answers a running job after a second, so this loop needs no pause.
+    let deadline = Instant::now() + TURN_MAX;
+    let why = loop {
+        match source::advance_reader(ctx, &place.node, &id, &repository, &snapshot_id, request).await {
+            Ok(JobState::Done) => return Verdict::Current,
+            Ok(JobState::Running(_)) if Instant::now() < deadline => (),
+            Ok(JobState::Running(_) | JobState::Waiting) => {
+                return Verdict::Pending(format!("comparing {place} with the backup {name}"));
+            }
+            Ok(JobState::Differs { how }) => break how,
+            Ok(JobState::Failed { message }) => break format!("the comparison has failed: {message}"),
+            Ok(JobState::BackedUp(_)) => break "its node has given an unexpected answer".to_owned(),
+            // A node of the previous release does not know this job.
+            Err(status) if status.is(Reason::BadRequest) => break format!("its node cannot compare: {status}"),
+            Err(status) => return Verdict::Pending(format!("cannot compare {place} with the backup {name}: {status}")),
+        }
+    };
+    Verdict::Doubtful { backup: Some(name), why }
 }
 
 #[cfg(test)]
@@ -63,35 +131,24 @@ mod tests {
     use super::*;
     use crate::testing::{hour, identity, snapshot_id};
 
-    fn listing(backups: &[&str]) -> Listing {
+    /// The position of the backup with which a directory of the incarnation r1 is compared.
+    fn chosen(incarnations: &[&str], usage: Use) -> String {
         let mut listing = Listing::default();
-        for (tags, digit) in backups.iter().zip('1'..) {
-            let tags: Vec<String> = format!("skiff sequence={digit} {tags}").split(' ').map(String::from).collect();
+        for (incarnation, digit) in incarnations.iter().zip('1'..) {
+            let tags = ["skiff".to_owned(), format!("sequence={digit}"), format!("incarnation={incarnation}")];
             listing.add(&snapshot_id(digit), hour(1), &tags, 1);
         }
-        listing
-    }
-
-    fn is_current(backups: &[&str], directory: Option<LastChange>, usage: Use) -> bool {
-        let listing = listing(backups);
-        has_changes_of(directory, newest(&listing, &[], &identity("r1"), usage, hour(2)).unwrap(), &listing)
+        newest(&listing, &[], &identity("r1"), usage, hour(2)).unwrap().id[..1].to_owned()
     }
 
     #[test]
-    fn a_directory_needs_the_last_change_of_the_newest_backup() {
-        let backups = ["incarnation=c1 last-change=5", "incarnation=c1 last-change=7", "incarnation=r2 last-change=9"];
-        let found = [Some(5), Some(7), Some(8), None].map(|nanos| nanos.map(LastChange));
-        assert_eq!(found.map(|found| is_current(&backups, found, Use::Idle)), [false, true, true, false]);
+    fn a_directory_is_compared_with_the_newest_backup_that_is_not_foreign() {
+        assert_eq!(chosen(&["c1", "c1", "r2"], Use::Idle), "2");
+        assert_eq!(chosen(&["c1", "r1"], Use::Idle), "2");
     }
 
     #[test]
     fn a_backup_of_the_old_image_does_not_vouch_for_it() {
-        let backups = ["incarnation=c1 last-change=7", "incarnation=r1 last-change=5"];
-        assert!(!is_current(&backups, Some(LastChange(5)), Use::Resumed));
-    }
-
-    #[test]
-    fn a_volume_that_was_idle_before_a_backup_without_the_tag_keeps_its_directory() {
-        assert!(is_current(&["incarnation=c1"], Some(LastChange(5)), Use::Idle));
+        assert_eq!(chosen(&["c1", "r1"], Use::Resumed), "1");
     }
 }

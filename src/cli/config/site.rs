@@ -32,7 +32,10 @@ pub struct SiteFlags {
     /// Replace every node that has volumes and does not answer
     #[arg(long)]
     pub replace_all_nodes: bool,
-    /// Keep this machine's directories of volumes although they may be older than their backups
+    /// Replace a node although something answers at its address, because another machine has got it
+    #[arg(long)]
+    pub address_reused: bool,
+    /// Keep this machine's directories of volumes although they may lack data that their backups have
     #[arg(long)]
     pub keep_directories: bool,
     /// Restore a copy for a test beside the running cluster: it never writes to the bucket or directory of backups

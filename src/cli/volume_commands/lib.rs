@@ -7,6 +7,7 @@ mod api;
 mod ephemeral;
 mod inventory;
 mod list;
+mod liveness;
 pub mod lost_node;
 mod operation;
 mod restic_env;

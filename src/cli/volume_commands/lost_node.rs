@@ -2,7 +2,6 @@
 //!
 //! Each step follows from what is left of the machine in the cluster, so the command can be repeated.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use http::Method;
 use super::api::{Api, POLL_INTERVAL};
 use super::inventory::{self, Inventory};
 use super::operation::{self, Request};
-use super::{announce_source, confirm, site, text};
+use super::{announce_source, confirm, liveness, site, text};
 use skiff_admin::output::print;
 use skiff_cluster::cluster::{AWAY_MS, MEMBERS, MemberSelector, MemberView, REMOVE};
 use skiff_config::commands::RemoveNodeFlags;
@@ -21,10 +20,8 @@ use skiff_object::kind::{NODE, POD};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, OUT_OF_SERVICE_TAINT};
 use skiff_object::{ObjectRef, Reason, TreePath};
-use skiff_transport::pulse;
 use skiff_volume_api::backups::{BackupPhase, MoveSpec};
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// This is what becomes of the machine's local volumes.
@@ -46,7 +43,7 @@ pub async fn remove(flags: RemoveNodeFlags) -> Result<()> {
 
     let is_known = node.is_some() || member.is_some() || !pods.is_empty() || inventory.on(name).next().is_some();
     ensure!(is_known, "the cluster has no node or server {name}");
-    refuse_living(&flags, node.as_ref(), member.as_ref()).await?;
+    refuse_living(&api, &flags, node.as_ref(), member.as_ref()).await?;
 
     let volumes = announce_volumes(&api, &inventory, name).await?;
     for pod in pods.iter().filter(|pod| pod.meta().controller().is_none()) {
@@ -65,10 +62,11 @@ pub async fn remove(flags: RemoveNodeFlags) -> Result<()> {
 
     // The question may have waited for long.
     let node = api.node(name).await?;
-    refuse_living(&flags, node.as_ref(), find_member(kubeconfig, name).await?.as_ref()).await?;
+    refuse_living(&api, &flags, node.as_ref(), find_member(kubeconfig, name).await?.as_ref()).await?;
     if let Some(node) = &node {
         declare_off(&api, node).await?;
     }
+    liveness::forget_address(&api, name).await?;
     for pod in api.pods_on(name).await? {
         api.delete(&POD, &pod, Some(0)).await?;
     }
@@ -103,7 +101,12 @@ async fn find_member(kubeconfig: &Path, name: &str) -> Result<Option<MemberView>
     Ok(members.into_iter().find(|view| view.member.name == name))
 }
 
-async fn refuse_living(flags: &RemoveNodeFlags, node: Option<&ObjectRef>, member: Option<&MemberView>) -> Result<()> {
+async fn refuse_living(
+    api: &Api,
+    flags: &RemoveNodeFlags,
+    node: Option<&ObjectRef>,
+    member: Option<&MemberView>,
+) -> Result<()> {
     let name = &flags.name.0;
     let is_voting = member.and_then(|view| view.heard_ago_ms).is_some_and(|ms| ms < AWAY_MS);
     let node = node.map(|node| node.view::<Node>());
@@ -115,18 +118,12 @@ async fn refuse_living(flags: &RemoveNodeFlags, node: Option<&ObjectRef>, member
          machine, use `skiff volume move --all-from {name}` and `kubectl drain`"
     );
 
-    // Containers outlive skiff.
-    if let Some(node) = node.filter(|_| !flags.address_reused)
-        && let Some(ip) = node.address("InternalIP").and_then(|ip| ip.parse().ok())
-    {
-        let address = SocketAddr::new(ip, node.status.daemon_endpoints.kubelet_endpoint.port as u16);
-        ensure!(
-            !pulse::answers(address, PROBE_TIMEOUT).await,
-            "a machine answers at {ip}, so the pods of {name} may still run. Switch it off, or set --address-reused if it \
-             is another machine"
-        );
+    if flags.address_reused {
+        return Ok(());
     }
-    Ok(())
+    // A witness has no pods that could run without skiff.
+    let server = member.filter(|view| node.is_none() && !view.member.is_witness && !view.member.is_agentless);
+    liveness::refuse_answering(api, name, server.and_then(|view| view.member.address.parse().ok())).await
 }
 
 async fn announce_volumes(api: &Api, inventory: &Inventory, node: &str) -> Result<Volumes> {

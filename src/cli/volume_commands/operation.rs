@@ -79,11 +79,6 @@ impl Request {
         self
     }
 
-    pub(crate) fn with_annotation(mut self, name: &'static str, value: String) -> Self {
-        self.annotations.insert(name, value);
-        self
-    }
-
     fn new(claim: &Named, spec: Spec) -> Self {
         Self { claim: claim.clone(), spec, annotations: BTreeMap::new() }
     }

@@ -2,10 +2,9 @@
 //!
 //! Each step follows from what it finds, so the command can be repeated: a data directory that has the cluster is not
 //! reset, and a volume whose directory is on this machine is not restored, whatever its node was called. Only the lost
-//! server's node is replaced unasked. A directory that is older than a backup is a question for the user.
+//! server's node is replaced unasked. A directory that may lack data of a backup is a question for the user.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,9 +15,8 @@ use tokio::time::{Instant, sleep};
 use super::api::{Api, Detail, POLL_INTERVAL};
 use super::inventory::{self, Excluded, Inventory, LocalVolume};
 use super::operation::{self, Request};
-use super::{ephemeral, snapshots, text};
+use super::{ephemeral, liveness, snapshots, text};
 use skiff_admin::output::print;
-use skiff_base::beneath::Dir;
 use skiff_base::fs;
 use skiff_client::volumes::local::path_of;
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
@@ -30,17 +28,15 @@ use skiff_object::view::Node;
 use skiff_recovery::{Origin, SiteSnapshot, drill};
 use skiff_volume_api::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::coverage::Exclusion;
-use skiff_volume_api::last_change::{EXPECTS_CURRENT, LastChange};
 use skiff_volume_api::newest::UNASKED;
-use skiff_volume_api::relocation::PREFERS_DIRECTORY;
+use skiff_volume_api::relocation::{EXPECTS_CURRENT, KEEPS_DIRECTORY, PREFERS_DIRECTORY};
 use skiff_volumes::uncompared::{RESTORE_RECORD, Uncompared};
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-/// The changes in one directory are searched for this long. A search that is cut off leads to a question at worst.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// A node keeps these for a moment after it has turned Ready, and a move to it would be refused.
 const PASSING_TAINTS: [&str; 3] =
     ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable", "node.kubernetes.io/network-unavailable"];
+const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const ALREADY_RESTORED: &str =
     "this machine has the cluster already, and keeps its state; `skiff snapshot restore` goes back to a snapshot\n";
 const NO_SERVICE: &str = "no server is installed as a service. Install one, or restore in steps: run this command with \
@@ -54,10 +50,6 @@ struct Record {
     origin: Origin,
     /// Nobody has named the snapshot.
     is_unasked: bool,
-    /// The directories that this machine had before any pod started, until they are compared with the backups.
-    last_changes: Option<BTreeMap<String, LastChange>>,
-    /// Their inodes. A restore of a volume puts another directory at the path.
-    inodes: BTreeMap<String, u64>,
     #[serde(flatten)]
     uncompared: Uncompared,
 }
@@ -66,12 +58,6 @@ impl Record {
     fn read(path: &Path) -> Result<Self> {
         let Some(json) = fs::read_if_exists(path)? else { return Ok(Self::default()) };
         serde_json::from_str(&json).with_context(|| format!("cannot read {}", path.display()))
-    }
-
-    /// Forgets what was found in the directories that have been replaced since.
-    fn forget_replaced(&mut self) {
-        let is_same = |path: &str| self.inodes.get(path).is_none_or(|known| inode_of(path) == Some(*known));
-        self.last_changes.iter_mut().for_each(|all| all.retain(|path, _| is_same(path)));
     }
 
     fn write(&self, path: &Path) -> Result<()> {
@@ -144,13 +130,11 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
     let record = data_dir.join(RESTORE_RECORD);
     let previous = fs::read_if_exists(&record)?;
     // All are held, since the first backup of a volume may have followed the snapshot.
-    let paths: Vec<String> = snapshot.volumes().iter().filter_map(|volume| path_of(volume)).collect();
+    let held_paths = snapshot.volumes().iter().filter_map(|volume| path_of(volume)).map(PathBuf::from).collect();
     Record {
         origin: snapshot.origin().clone(),
         is_unasked: flags.snapshot.is_none(),
-        inodes: paths.iter().filter_map(|path| Some((path.clone(), inode_of(path)?))).collect(),
-        uncompared: Uncompared { held_paths: paths.iter().map(PathBuf::from).collect() },
-        last_changes: Some(last_changes(paths)),
+        uncompared: Uncompared { held_paths },
     }
     .write(&record)?;
 
@@ -165,20 +149,6 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
         }
     }
     restored
-}
-
-fn inode_of(path: &str) -> Option<u64> {
-    std::fs::metadata(path).ok().map(|meta| meta.ino())
-}
-
-/// A directory that cannot be read now is left to its node, since its disk may be mounted later.
-fn last_changes(paths: Vec<String>) -> BTreeMap<String, LastChange> {
-    let search = |path: String| {
-        let dir = Dir::open(path.as_ref()).ok()?;
-        let found = skiff_volumes::last_change::below(&dir, Instant::now().into_std() + SEARCH_TIMEOUT).ok()?;
-        Some((path, found))
-    };
-    paths.into_iter().filter_map(search).collect()
 }
 
 async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &str) -> Result<()> {
@@ -204,10 +174,6 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
 
     let record_file = flags.data_dir()?.join(RESTORE_RECORD);
     let mut record = Record::read(&record_file)?;
-    record.forget_replaced();
-    if flags.keep_directories {
-        record.last_changes = None;
-    }
     let mut lost = replaced_nodes(flags, &api, &inventory, &own).await?;
     lost.extend(lost_server(&api, &record.origin, &own).await?);
     for node in &lost {
@@ -215,7 +181,10 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     }
 
     // This comes before the restores, which may take hours, because pods wait for it.
-    let stale = stale_directories(&api, inventory.on(&own).collect(), &mut record, &record_file).await?;
+    let stale = match flags.keep_directories {
+        true => Vec::new(),
+        false => stale_directories(&api, inventory.on(&own).collect(), &mut record, &record_file).await?,
+    };
     let in_doubt = inventory.on(&own).filter(|volume| stale.contains(&volume.named()));
     let held_paths = in_doubt.map(|volume| PathBuf::from(&volume.path)).collect();
     if record.uncompared.held_paths != held_paths {
@@ -229,11 +198,7 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     }
     let requests = inventory.volumes.iter().filter_map(|volume| {
         let request = request(volume, &lost, target)?.with_flag(record.is_unasked.then_some(UNASKED));
-        let found = record.last_changes.as_ref().and_then(|all| all.get(&volume.path));
-        Some(match found.filter(|_| target.is_some() && lost.contains(&volume.node)) {
-            Some(LastChange(nanos)) => request.with_annotation(EXPECTS_CURRENT, nanos.to_string()),
-            None => request,
-        })
+        Some(request.with_flag((flags.keep_directories && lost.contains(&volume.node)).then_some(KEEPS_DIRECTORY)))
     });
     let operations = operation::start(&api, requests.collect()).await?;
     let failed = operation::follow(&api, operations).await?;
@@ -249,9 +214,9 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
 
     ensure!(
         stale.is_empty(),
-        "the cluster runs, but these claims have directories that may be older than their backups: {}. Their pods \
-         wait. Restore the backups that are named above, and repeat this command. To keep the directories instead, add \
-         --keep-directories",
+        "the cluster runs, but these claims have directories that may be older than their backups, or incomplete: {}. \
+         Their pods wait. Restore the backups that are named above, and repeat this command. If the directories are \
+         as their applications have left them, keep them with --keep-directories",
         text::joined(&stale)
     );
 
@@ -290,15 +255,10 @@ async fn stale_directories(
     record: &mut Record,
     record_file: &Path,
 ) -> Result<Vec<Named>> {
-    let Some(last_changes) = &record.last_changes else { return Ok(Vec::new()) };
-
     // Pods may be writing to a directory that an earlier run has released.
     let is_held = |volume: &LocalVolume| record.uncompared.held_paths.contains(Path::new(&volume.path));
     let kept = volumes.iter().filter(|volume| !volume.missing && !volume.is_ephemeral && is_held(volume));
-    let requests = kept.map(|volume| {
-        let last_change = last_changes.get(&volume.path).map(|LastChange(nanos)| nanos.to_string());
-        Request::restore_if_missing(&volume.named()).with_annotation(EXPECTS_CURRENT, last_change.unwrap_or_default())
-    });
+    let requests = kept.map(|volume| Request::restore_if_missing(&volume.named()).with_flag(Some(EXPECTS_CURRENT)));
     let operations = operation::start(api, requests.collect()).await?;
 
     // One comparison may wait for long, and must not keep the pods of the other volumes down.
@@ -362,9 +322,15 @@ async fn replaced_nodes(flags: &SiteFlags, api: &Api, inventory: &Inventory, own
                 flags.replace_node.iter().all(|named| named.0 != name),
                 "node {name} is running, and keeps its volumes"
             );
-        } else {
-            lost.insert(name.to_owned());
+            continue;
         }
+
+        // The new machine usually has a server's address, and the machines of a drill's original are expected to run.
+        let is_server = api.node(name).await?.is_some_and(|node| node.meta().labels.contains_key(SERVER_LABEL));
+        if !flags.address_reused && !is_server && !drill::is_drill(&flags.data_dir()?)? {
+            liveness::refuse_answering(api, name, None).await?;
+        }
+        lost.insert(name.to_owned());
     }
     Ok(lost)
 }
@@ -390,6 +356,7 @@ pub(crate) async fn remove_node(api: &Api, name: &str) -> Result<()> {
         api.delete(&NODE, &node, Some(0)).await?;
         print(format!("deleted the lost node {name}\n"))?;
     }
+    liveness::forget_address(api, name).await?;
 
     for pod in api.pods_on(name).await? {
         api.delete(&POD, &pod, Some(0)).await?;

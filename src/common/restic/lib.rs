@@ -4,6 +4,7 @@
 //! an operation ends its process. Between operations, nothing runs.
 
 mod cgroup;
+mod contents;
 mod error;
 mod gateway;
 pub mod jail;
@@ -27,6 +28,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::Method;
 
+pub use contents::{Entry, EntryKind};
 pub use error::Error;
 pub use gateway::Gateway;
 pub use program::{find, installed};

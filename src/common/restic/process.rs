@@ -56,6 +56,8 @@ pub struct Invocation {
     pub arguments: Vec<String>,
     pub dir: Option<Arc<Dir>>,
     pub shared: Option<Arc<Shared>>,
+    /// Gets the standard output, which is then not read as messages.
+    pub output: Option<io::PipeWriter>,
 }
 
 pub struct Finished {
@@ -100,7 +102,7 @@ struct Stream {
 
 impl Invocation {
     pub fn new(operation: Operation, arguments: Vec<String>) -> Self {
-        Self { operation, arguments, dir: None, shared: None }
+        Self { operation, arguments, dir: None, shared: None, output: None }
     }
 
     pub fn on(dir: &Dir, operation: Operation, arguments: Vec<String>) -> Result<Self, Error> {
@@ -132,7 +134,7 @@ pub async fn run(
 
 async fn supervise(
     repository: Repository,
-    invocation: Invocation,
+    mut invocation: Invocation,
     reporter: watch::Sender<Progress>,
 ) -> Result<Finished, Error> {
     let program = Scope::blocking(crate::installed).await?.path;
@@ -156,7 +158,7 @@ async fn supervise(
     command.env_clear().envs(sizing.environment()).env("TZ", "UTC").env("RESTIC_PROGRESS_FPS", "1");
     command.env("RESTIC_REPOSITORY", url).env("RESTIC_PASSWORD", &repository.password);
     // A ^C in skiff's terminal is for skiff.
-    command.stdout(stdout_writer).stderr(stderr_writer).process_group(0);
+    command.stdout(invocation.output.take().unwrap_or(stdout_writer)).stderr(stderr_writer).process_group(0);
 
     let operation = invocation.operation;
     let dir = invocation.dir.clone();

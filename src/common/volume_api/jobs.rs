@@ -22,6 +22,7 @@ pub const LINKS_TAG: &str = "link-bytes=";
 pub enum JobRequest {
     Backup(BackupJob),
     Restore(RestoreJob),
+    Compare(CompareJob),
     /// Stops a job. It is running until its pods are thawed and its draft is gone.
     Cancel {
         id: String,
@@ -62,6 +63,18 @@ pub struct RestoreJob {
     pub limits: Limits,
 }
 
+/// Ends with [`JobState::Done`] only if a directory has all that a backup has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CompareJob {
+    pub id: String,
+    /// The directory, with its base marked.
+    pub path: String,
+    pub snapshot_id: String,
+    pub access: Access,
+    pub limits: Limits,
+}
+
 /// What lets one node use one repository, for a limited time.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -91,8 +104,12 @@ pub enum JobState {
     Waiting,
     Running(Progress),
     BackedUp(BackupResult),
-    /// Restored or cancelled.
+    /// Restored, cancelled, or compared without a difference.
     Done,
+    /// A comparison has not found all of the backup in the directory.
+    Differs {
+        how: String,
+    },
     Failed {
         message: String,
     },

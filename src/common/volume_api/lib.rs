@@ -4,7 +4,7 @@
 pub mod backups;
 pub mod coverage;
 pub mod jobs;
-pub mod last_change;
+pub mod machine;
 pub mod mirror;
 pub mod newest;
 pub mod relocation;

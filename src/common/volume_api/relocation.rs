@@ -17,6 +17,12 @@ pub const EXPIRING: &str = "volume.skiff.io/expiring-directories";
 /// machine, the volume gets that directory instead.
 pub const PREFERS_DIRECTORY: &str = "volume.skiff.io/prefers-surviving-directory";
 
+/// Annotation of a move with [`PREFERS_DIRECTORY`]: a person has chosen the directory, so it is not compared.
+pub const KEEPS_DIRECTORY: &str = "volume.skiff.io/keeps-surviving-directory";
+/// With this annotation, whatever its value, a restore with `onlyIfMissing` fails if the directory exists but may lack
+/// something that the newest backup has. The commands of the previous release use the same name.
+pub const EXPECTS_CURRENT: &str = "volume.skiff.io/directory-last-change";
+
 /// One move or restore, until nothing is left to clean up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

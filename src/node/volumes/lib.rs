@@ -20,7 +20,6 @@ mod exclusive;
 pub mod holds;
 mod host_path;
 pub mod in_use;
-pub mod last_change;
 mod local;
 pub mod metrics;
 pub mod mirror;

@@ -15,7 +15,8 @@ use skiff_client::volumes::Volume;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::{Node, Reference};
-use skiff_volume_api::last_change::{LastChange, LastChangeRequest};
+use skiff_transport::pulse;
+use skiff_volume_api::machine::{self, PROBE_TIMEOUT};
 use skiff_volume_api::mirror::DirectoryState;
 use skiff_volume_api::mirror::{self as wire, Inspect};
 use skiff_volume_api::newest::{DEFAULT_BACKUP, UNASKED};
@@ -94,6 +95,7 @@ impl Relocator {
         let Admission { snap, volume, request, .. } = *admission;
         let source = admission.source()?;
         admission.check_turn()?;
+        refuse_running_machine(snap, volume, &source.node).await?;
 
         let survivor = self.find_survivor(admission, &source).await?;
         if survivor.is_some() {
@@ -214,18 +216,23 @@ impl Relocator {
         states.first()?.used_bytes
     }
 
-    /// Returns `None` if the node cannot read the directory.
-    pub(super) async fn last_change(&self, place: &Place) -> Option<LastChange> {
-        let request = wire::encode(&LastChangeRequest { last_change_of: place.path.clone() }, &[]);
-        let asked = self.ctx.kubelets.ask(&place.node, wire::INSPECT_PATH, request.into());
-        let answer = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.ok()?.ok()?;
-        wire::decode(&answer).ok().map(|(last_change, _)| last_change)
-    }
-
     pub(super) async fn inspect(&self, place: &Place) -> Result<DirectoryState, StepError> {
         let asked = pump::inspect(&*self.ctx.kubelets, &place.node, std::slice::from_ref(&place.path));
         let states = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.map_err(|_| silent(place))??;
         states.first().copied().ok_or_else(|| silent(place))
+    }
+}
+
+/// A machine runs on after its Node was deleted, and its directory is newer than any backup.
+async fn refuse_running_machine(snap: &Snapshot, volume: &Volume, node: &str) -> Result<(), Obstacle> {
+    let address = machine::noted_address(volume.meta(), node).filter(|_| snap.find::<Node>("", node).is_none());
+    match address {
+        Some(address) if pulse::answers(address, PROBE_TIMEOUT).await => Err(Obstacle::Refused(format!(
+            "node {node} was deleted, but a machine answers at {}, and may have newer data. Let it join again, or switch \
+             it off. If it is another machine, run `skiff node remove {node} --address-reused`",
+            address.ip()
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -319,7 +319,7 @@ impl Execution<'_> {
                 Ok(write(Record { is_filled: true, ..entering(self.record, Stage::Copied, ctx.cache.now()) }))
             }
             JobState::Failed { message } => Err(StepError::Permanent(message)),
-            JobState::BackedUp(_) => {
+            JobState::BackedUp(_) | JobState::Differs { .. } => {
                 Err(StepError::Permanent(format!("node {} has answered for another job", target.node)))
             }
         }

@@ -7,10 +7,9 @@ use super::admit::{Admission, Directory, Obstacle, Route};
 use super::pods::is_lost;
 use super::request::{Mode, claim_of};
 use super::step::Term;
-use crate::staleness::{Use, newer_backup};
+use crate::staleness::{self, Use, Verdict};
 use skiff_controllers::local_path::placement;
-use skiff_volume_api::last_change::{EXPECTS_CURRENT, LastChange};
-use skiff_volume_api::relocation::{PREFERS_DIRECTORY, Place, Record};
+use skiff_volume_api::relocation::{EXPECTS_CURRENT, KEEPS_DIRECTORY, PREFERS_DIRECTORY, Place, Record};
 
 impl Relocator {
     /// A result of `None` leaves the request to its ordinary course.
@@ -37,15 +36,11 @@ impl Relocator {
         let Some(place) = admission.choose_survivor(found)? else { return Ok(None) };
 
         // A move to a named node is the answer to this very question.
-        if admission.request.mode == Mode::Live {
+        if admission.request.mode == Mode::Live || admission.request.has_flag(KEEPS_DIRECTORY) {
             return Ok(Some(place));
         }
 
-        // The node searches only briefly, which is not enough for many files on a slow disk.
-        let given = admission.request.object.meta().annotation(EXPECTS_CURRENT).filter(|_| place.path == source.path);
-        let given = given.and_then(|nanos| nanos.parse().ok()).map(LastChange);
-        let last_change = given.max(self.last_change(&place).await);
-        if let Some(doubt) = self.doubt(admission, &place, last_change, Use::Idle).await? {
+        if let Some(doubt) = self.doubt(admission, &place, Use::Idle).await? {
             let command = format!("skiff volume move {} --to {}", admission.claim_name(), place.node);
             return Err(Obstacle::Refused(format!("{doubt}. To use the directory, run `{command}`")));
         }
@@ -54,36 +49,27 @@ impl Relocator {
 
     /// Fails if the request asks whether the directory that the volume has kept is current, and it may not be.
     pub(super) async fn confirm_current(&self, admission: &Admission<'_>, place: &Place) -> Result<(), Obstacle> {
-        let Some(given) = admission.request.object.meta().annotation(EXPECTS_CURRENT) else { return Ok(()) };
-        let last_change = match given.parse() {
-            Ok(nanos) => Some(LastChange(nanos)),
-            Err(_) => self.last_change(place).await,
-        };
-        match self.doubt(admission, place, last_change, Use::Resumed).await? {
+        if admission.request.object.meta().annotation(EXPECTS_CURRENT).is_none() {
+            return Ok(());
+        }
+        match self.doubt(admission, place, Use::Resumed).await? {
             Some(doubt) => Err(Obstacle::Refused(doubt)),
             None => Ok(()),
         }
     }
 
-    /// Says why the directory at `place` may be from before the newest backup, as on an older image of a disk.
-    async fn doubt(
-        &self,
-        admission: &Admission<'_>,
-        place: &Place,
-        last_change: Option<LastChange>,
-        usage: Use,
-    ) -> Result<Option<String>, Obstacle> {
+    /// Says why the directory at `place` may lack something that the newest backup has.
+    async fn doubt(&self, admission: &Admission<'_>, place: &Place, usage: Use) -> Result<Option<String>, Obstacle> {
         let Some(claim) = claim_of(admission.snap, admission.volume) else { return Ok(None) };
-        match newer_backup(&self.ctx, &claim, last_change, usage).await {
-            Ok(backup) => Ok(backup.map(|backup| {
-                format!(
-                    "{place} may be older than the backup {backup}. To take the backup, run `skiff volume restore {} \
-                     --backup {backup}`",
-                    admission.claim_name()
-                )
-            })),
-            Err(error) if error.is_permanent() => Ok(Some(format!("{place} may be older than a backup: {error}"))),
-            Err(error) => Err(error.into()),
+        match staleness::judge(&self.ctx, &claim, place, usage, admission.request.uid()).await {
+            Verdict::Current => Ok(None),
+            Verdict::Pending(why) => Err(Obstacle::Waiting(why)),
+            Verdict::Doubtful { backup: None, why } => Ok(Some(format!("{place} may be older than a backup: {why}"))),
+            Verdict::Doubtful { backup: Some(backup), why } => Ok(Some(format!(
+                "{place} may be older than the backup {backup}, or incomplete: {why}. To take the backup, run `skiff \
+                 volume restore {} --backup {backup} --keep-old-data`",
+                admission.claim_name()
+            ))),
         }
     }
 }

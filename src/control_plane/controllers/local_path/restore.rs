@@ -60,7 +60,7 @@ impl Provisioner {
                 };
                 return Err(self.report_progress(claim, &message));
             }
-            Ok(JobState::BackedUp(_)) => "unexpected answer".to_owned(),
+            Ok(JobState::BackedUp(_) | JobState::Differs { .. }) => "unexpected answer".to_owned(),
             Ok(JobState::Failed { message }) => message,
             Err(status) => status.message,
         };

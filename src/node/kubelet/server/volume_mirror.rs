@@ -18,7 +18,6 @@ use skiff_base::service::Scope;
 use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::tree::to_tree;
-use skiff_volume_api::last_change::LastChangeRequest;
 use skiff_volume_api::mirror::{self as wire, Action, Fence, Inspect};
 use skiff_volumes::mirror::{self, MirrorError, Node};
 use skiff_volumes::{operations, uncompared};
@@ -28,10 +27,6 @@ pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, 
     let body = post::body(request, wire::BODY_BYTES_MAX).await?;
     let invalid = |error: serde_json::Error| Failure::bad_request(error.to_string());
 
-    if is_inspection && let Ok(LastChangeRequest { last_change_of }) = serde_json::from_slice(&body) {
-        let found = Scope::blocking(move || mirror::last_change(&last_change_of)).await;
-        return Ok(answer::json(&to_tree(&found.map_err(|error| failure(&error, "cannot inspect a volume"))?)));
-    }
     if is_inspection {
         let request: Inspect = serde_json::from_slice(&body).map_err(invalid)?;
         let states = Scope::blocking(move || mirror::inspect(&request)).await;

@@ -19,7 +19,6 @@ use skiff_object::Timestamp;
 use skiff_restic::{BackupOptions, Summary};
 use skiff_volume_api::backups::{Consistency, Progress};
 use skiff_volume_api::jobs::{BackupJob, BackupResult, JobState, LINKS_TAG};
-use skiff_volume_api::last_change::{LAST_CHANGE_TAG, LastChange};
 use skiff_volumes::backup::{Abilities, Omissions, Source, Staging};
 
 /// Shorter than the life of any pod.
@@ -56,7 +55,6 @@ pub(super) struct Backup<'a> {
     pub start_time: Timestamp,
     hole_bytes: u64,
     link_bytes: u64,
-    last_change: Option<LastChange>,
     preparation: Preparation,
 }
 
@@ -148,13 +146,11 @@ impl<'a> Backup<'a> {
         let inspected = source.clone();
         let mut hole_bytes = 0;
         let mut link_bytes = 0;
-        let mut last_change = None;
         match Scope::blocking(move || Omissions::of(&inspected)).await {
             Ok(omissions) => {
                 notes.warnings.extend(omissions.warnings(abilities));
                 hole_bytes = omissions.hole_bytes();
                 link_bytes = omissions.link_bytes();
-                last_change = Some(omissions.last_change());
             }
             Err(error) => notes.warnings.push(format!("cannot tell whether the backup lacks something: {error}")),
         }
@@ -163,7 +159,7 @@ impl<'a> Backup<'a> {
         let synced = source.clone();
         blocking("sync", &job.path, move || synced.sync()).await?;
         let preparation = Preparation::Incomplete;
-        Ok(Self { run, job, source, start_time, hole_bytes, link_bytes, last_change, preparation })
+        Ok(Self { run, job, source, start_time, hole_bytes, link_bytes, preparation })
     }
 
     async fn after_pre_hooks(
@@ -295,7 +291,6 @@ impl<'a> Backup<'a> {
         if self.link_bytes > 0 {
             tags.push(format!("{LINKS_TAG}{}", self.link_bytes));
         }
-        tags.extend(self.last_change.map(|LastChange(nanos)| format!("{LAST_CHANGE_TAG}{nanos}")));
         BackupOptions {
             tags,
             shared: None,

@@ -6,6 +6,8 @@
 mod backup;
 mod copy;
 mod freeze;
+mod compare;
+mod comparison;
 mod hooks;
 mod moment;
 mod relay;
@@ -98,6 +100,7 @@ impl Jobs {
         let (id, ticket) = match &request {
             JobRequest::Backup(job) => (job.id.clone(), job.access.ticket.clone()),
             JobRequest::Restore(job) => (job.id.clone(), job.access.ticket.clone()),
+            JobRequest::Compare(job) => (job.id.clone(), job.access.ticket.clone()),
             JobRequest::Cancel { id } => return self.table.cancel(id, ANSWER_WITHIN).await,
         };
 
@@ -161,6 +164,11 @@ impl Jobs {
                 // A restore watches its disk itself. With this, an eviction waits until it has removed its draft.
                 let _chore = Chore::begin(Kind::Copy, Path::new(&restore.path));
                 restore::run(run, restore).await.map(|()| JobState::Done)
+            }
+            JobRequest::Compare(job) => {
+                let _slot = run.unless_stopped(self.slots.take_next()).await?;
+                run.report(Progress::default());
+                run.unless_stopped(compare::run(run, job)).await?
             }
             JobRequest::Cancel { .. } => Ok(JobState::Done),
         }

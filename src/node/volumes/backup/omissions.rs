@@ -13,10 +13,8 @@ use rustix::io::Errno;
 
 use super::Source;
 use super::source::visit_of;
-use crate::last_change;
 use skiff_base::beneath::Dir;
 use skiff_base::text::abbreviate;
-use skiff_volume_api::last_change::LastChange;
 
 /// The kernel's limit for the names of a file's attributes.
 const NAMES_BYTES_MAX: usize = 64 << 10;
@@ -63,7 +61,6 @@ pub struct Omissions {
     sparse: Finding,
     holes: Holes,
     link_bytes: u64,
-    last_change: LastChange,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,8 +79,7 @@ struct Finding {
 
 impl Omissions {
     pub fn of(source: &Source) -> io::Result<Self> {
-        let top = source.dir().as_file().metadata()?;
-        let mut found = Self { last_change: last_change::of(&top), ..Self::default() };
+        let mut found = Self::default();
         for path in source.mount_points()? {
             found.mounts.note(|| path);
         }
@@ -94,9 +90,6 @@ impl Omissions {
         let mut linked = HashSet::new();
         source.dir().walk(&mut |dir, entry| {
             let meta = entry.metadata()?;
-            if meta.dev() == top.dev() {
-                found.last_change = found.last_change.max(last_change::of(&meta));
-            }
             if meta.is_file() && meta.nlink() > 1 && !linked.insert((meta.dev(), meta.ino())) {
                 found.link_bytes = found.link_bytes.saturating_add(meta.len());
             } else {
@@ -105,11 +98,6 @@ impl Omissions {
             visit_of(dir, entry, &meta)
         })?;
         Ok(found)
-    }
-
-    /// Returns what [`last_change::below`] would, without a second walk.
-    pub fn last_change(&self) -> LastChange {
-        self.last_change
     }
 
     /// Returns how much less room the restored files take than their sizes add up to, if restic keeps holes.

@@ -10,7 +10,6 @@ use crate::disk::Disk;
 use crate::provision::checked;
 use crate::volume_dir::{VolumeDir, if_exists};
 use skiff_base::beneath::{Dir, Visit};
-use skiff_volume_api::last_change::LastChange;
 use skiff_volume_api::mirror::{DirectoryState, INSPECTED_MAX, Inspect};
 
 const MEASURE_WITHIN: Duration = Duration::from_secs(10);
@@ -34,13 +33,6 @@ pub fn inspect(request: &Inspect) -> Result<Vec<DirectoryState>, MirrorError> {
         });
     }
     Ok(states)
-}
-
-/// In a very large tree, the result may be too early, which makes a restore ask.
-pub fn last_change(path: &str) -> Result<LastChange, MirrorError> {
-    checked(path, 1)?;
-    let dir = VolumeDir::at(Path::new(path))?.open()?;
-    Ok(crate::last_change::below(&dir, Instant::now() + MEASURE_WITHIN)?)
 }
 
 /// `None` after an error, or at the deadline.

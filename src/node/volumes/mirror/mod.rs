@@ -26,7 +26,7 @@ use crate::volume_dir::VolumeDir;
 use crate::{old_directories, omissions, operations};
 use skiff_volume_api::mirror::{self as wire, Action, Draft, Pass, Position, Request, encode};
 
-pub use self::inspect::{inspect, last_change};
+pub use self::inspect::inspect;
 
 /// No stream begins while this many are in a pass. One between two passes does not count: it may wait for the new one.
 const SOURCES_MAX: usize = 4;
