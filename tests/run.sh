@@ -150,7 +150,7 @@ checks() {
   if [[ $chosen = *health* ]]; then must install_packages prometheus-alertmanager; fi
   if [[ $chosen = *copies* || $chosen = *backups* ]]; then must install_packages "${copies_packages[@]}"; fi
   if [[ $chosen = *copies* ]]; then must install_from_conda helm kubernetes-helm; fi
-  if [[ $chosen = *homelab* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
+  if [[ $chosen = *homelab* || $chosen = *guards* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
   count_checks run_checks "$@"
 }
 

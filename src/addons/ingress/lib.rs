@@ -17,6 +17,7 @@ mod matching;
 pub mod node;
 mod owner;
 mod path;
+mod priority;
 pub mod process;
 mod reservation;
 mod rule;

@@ -28,7 +28,7 @@ pub struct Search<'r, 't> {
     has_passed: bool,
     /// Computed for the first route with guards that does not match.
     readings: Option<Readings<'r>>,
-    /// The rules of routes that were passed, and have guards for another spelling of the path.
+    /// The rules of routes that were passed, and have guards for another spelling of the path or a higher priority.
     missed: Vec<&'t Rule>,
 }
 
@@ -63,23 +63,27 @@ impl<'r, 't> Search<'r, 't> {
             if self.budget.is_exceeded() {
                 break;
             }
-            if route.path.matches(self.path, &mut self.budget)
-                && self.meets_conditions(route, Spelling::Exact)
-                && may_serve(route)
-            {
+            if self.matches_strictly(route) && may_serve(route) {
                 self.spend_for_rule(route);
                 return Some(route);
             }
             self.has_passed = true;
-            if self.matches_loosely(route)
-                && may_serve(route)
-                && self.missed.len() <= MISSED_MAX
-                && !self.missed.iter().any(|known| known.shares_guards(&route.rule))
-            {
-                self.missed.push(&route.rule);
+            if self.matches_loosely(route) && may_serve(route) {
+                self.miss(&route.rule);
             }
         }
         None
+    }
+
+    /// Makes the request pass the guards of `rule`, if `route` matches some spelling of it.
+    pub(crate) fn require_if_matching(&mut self, route: &Route, rule: &'t Rule) {
+        if self.budget.is_exceeded() {
+            return;
+        }
+        if self.matches_strictly(route) || self.matches_loosely(route) {
+            self.miss(rule);
+        }
+        self.has_passed = true;
     }
 
     /// Returns the first of the `routers` that matches and has a higher priority than `best`, or else `best`.
@@ -108,6 +112,16 @@ impl<'r, 't> Search<'r, 't> {
         }
         self.missed.retain(|rule| !rule.shares_guards(chosen));
         Some(self.missed)
+    }
+
+    fn miss(&mut self, rule: &'t Rule) {
+        if self.missed.len() <= MISSED_MAX && !self.missed.iter().any(|known| known.shares_guards(rule)) {
+            self.missed.push(rule);
+        }
+    }
+
+    fn matches_strictly(&mut self, route: &Route) -> bool {
+        route.path.matches(self.path, &mut self.budget) && self.meets_conditions(route, Spelling::Exact)
     }
 
     fn matches_loosely(&mut self, route: &Route) -> bool {

@@ -221,6 +221,17 @@ impl Filter {
         }
     }
 
+    /// Returns whether the filter is a guard that is known to show the request to no other service.
+    pub(crate) fn decides_alone(&self) -> bool {
+        let is_local = |it: &Middleware| matches!(it, Middleware::AllowList(_) | Middleware::BasicAuth(_));
+        matches!(self, Self::Respond(_) | Self::Allow(_) | Self::Deny(_))
+            || matches!(self, Self::Middleware(middleware) if is_local(middleware))
+    }
+
+    pub(crate) fn is_same_middleware(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Middleware(own), Self::Middleware(other)) if Arc::ptr_eq(own, other))
+    }
+
     pub(crate) fn authenticates(&self) -> bool {
         matches!(self, Self::Auth(_)) || matches!(self, Self::Middleware(middleware) if middleware.authenticates())
     }

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use super::expression::{Budget, Expression};
 use super::matching::Search;
 use super::path::PathMatch;
+use super::priority::PriorityGuards;
 use super::reservation::{Certificate, Reservation};
 use super::rule::{Filter, Rule, Source};
 use super::settings::{Settings, contains};
@@ -40,6 +41,7 @@ pub struct Table {
     pub ranked_ingresses: HostMap<Vec<Route>>,
     /// The same for wildcards and for all hosts.
     pub ranked_patterns: HostMap<Vec<Route>>,
+    pub priority_guards: PriorityGuards,
     pub ingress_tls: HostMap<(Source, Tls)>,
     /// For the hosts that have no other, in place of the self-signed one.
     pub default_certificate: Option<Arc<DynamicCertificate>>,
@@ -51,6 +53,8 @@ pub struct Table {
     pub entry_points: BTreeMap<u16, EntryPoint>,
     /// Only these peers may connect to the shared addresses.
     pub source_ranges: Option<Vec<IpNet>>,
+    /// The source ranges do not apply at these addresses of the node.
+    pub external_addresses: Vec<IpAddr>,
     /// The certificates of Traefik's default TLSStore serve all namespaces.
     pub stored_certificates: HostMap<Arc<DynamicCertificate>>,
     pub tls_options: HostMap<Arc<TlsOptions>>,
@@ -154,6 +158,8 @@ pub struct Route {
     pub precedence: [usize; 5],
     /// Traefik's priority orders routers, and decides between a router and an Ingress.
     pub priority: i64,
+    /// The route would have this priority in Traefik, where a tenant's wish or a wildcard counts in full.
+    pub traefik_priority: i64,
     pub rule: Arc<Rule>,
     /// Where else the guards of the rule apply. `None` if it has none.
     pub loose_path: Option<LooseMatch>,
@@ -208,7 +214,8 @@ impl Table {
             {
                 return Ok(solver);
             }
-            return self.check_server_name(route, session, certificate);
+            self.enforce_priorities(local, route, search, is_free);
+            return self.check_server_name(route, host, session, certificate);
         }
         if let Some(listener) = port.listeners.matching(host).next() {
             let is_negotiated = |session: &Session| {
@@ -224,7 +231,24 @@ impl Table {
         }
         let of_ingress = ingresses.and_then(|routes| search.first(routes.get("")?, may_serve));
         let route = search.outrank(of_ingress, for_any_host, is_free).ok_or(StatusCode::NOT_FOUND)?;
-        self.check_server_name(self.outrank_by_pattern(port, route, search, may_serve), session, certificate)
+        let route = self.outrank_by_pattern(port, route, search, may_serve);
+        self.enforce_priorities(local, route, search, is_free);
+        self.check_server_name(route, host, session, certificate)
+    }
+
+    fn enforce_priorities<'t>(
+        &'t self,
+        local: SocketAddr,
+        chosen: &Route,
+        search: &mut Search<'_, 't>,
+        is_free: impl Fn(&Route) -> bool,
+    ) {
+        let may_apply = |guard: &Route| guard.rule.frontend == self.frontend(local) && is_free(guard);
+        // A request that is spared the redirect of its port gets the guards of the target.
+        let skipped = self.entry_point(local).and_then(|it| it.redirects_to);
+        for port in [local.port()].into_iter().chain(skipped) {
+            self.priority_guards.enforce(port, chosen, search, may_apply);
+        }
     }
 
     /// Every tenant can write an Ingress for all hosts, so it takes requests only from the routes of its own namespace.
@@ -239,7 +263,11 @@ impl Table {
             return route;
         }
         let namespaces = [route.rule.source.namespace(), CHART_NAMESPACE];
-        let may_take = |other: &Route| namespaces.contains(&other.rule.source.namespace()) && may_serve(other);
+        let may_take = |other: &Route| {
+            namespaces.contains(&other.rule.source.namespace())
+                && other.traefik_priority > route.traefik_priority
+                && may_serve(other)
+        };
         let candidates = self.ranked_patterns.named(search.host).chain(self.ranked_patterns.get(""));
         candidates.fold(route, |best, ranked| search.outrank(Some(best), ranked, may_take).unwrap_or(best))
     }
@@ -284,14 +312,18 @@ impl Table {
     fn check_server_name<'t>(
         &self,
         route: &'t Route,
+        host: &str,
         session: Option<&Session>,
         certificate: Certificate,
     ) -> Result<&'t Route, StatusCode> {
-        let options = self.tls_options_of(&route.rule);
-        let is_met = |(options, session): (&Arc<TlsOptions>, &Session)| {
-            options.admits(session.validation) && (session.is_version_13 || !options.needs_version_13)
+        // The options of a host also cover its routes that name none, whatever name the handshake had.
+        let passes = |session: &Session| {
+            let mut all = self.tls_options_of(&route.rule).into_iter().chain(self.tls_options.named(host).next());
+            all.all(|options| {
+                options.admits(session.validation) && (session.is_version_13 || !options.needs_version_13)
+            })
         };
-        if !options.zip(session).is_none_or(is_met) {
+        if !session.is_none_or(passes) {
             return Err(StatusCode::MISDIRECTED_REQUEST);
         }
 
@@ -328,7 +360,9 @@ impl Table {
             Some((Tls::Http(Some(self.certificate_for(sni, options)?)), options.cloned()))
         };
         match self.tls_of_ingress(sni).filter(|_| is_shared) {
-            Some(tls @ Tls::Stream(_, rule)) if port.serves_ingresses && rule.is_at(frontend, true) => {
+            Some(tls @ Tls::Stream(_, rule))
+                if port.serves_ingresses && rule.is_at(frontend, true) && !self.hides_from_guards(local, sni, rule) =>
+            {
                 return Some((tls.clone(), None));
             }
             Some(_) => return http(),
@@ -347,6 +381,17 @@ impl Table {
             None => return is_shared.then(http)?,
         };
         Some((tls, None))
+    }
+
+    /// Traefik ignores `ssl-passthrough`, and so applies guards that would never see a request of the relayed `rule`.
+    fn hides_from_guards(&self, local: SocketAddr, sni: &str, rule: &Rule) -> bool {
+        let options = self.tls_options.named(sni).next().or(self.default_tls_options.as_ref());
+        let is_own = |route: &&Route| route.rule.source.object.key() == rule.source.object.key();
+        let mut routes = self.ingress_routes.named(sni).flatten().filter(is_own);
+
+        options.is_some_and(|options| !options.admits(None))
+            || self.entry_point(local).is_some_and(|it| it.filters.iter().any(Filter::is_guard))
+            || routes.any(|route| self.priority_guards.cover(local.port(), sni, route))
     }
 
     /// Returns `None` if the options refuse a name without a certificate of its own.
@@ -424,7 +469,7 @@ impl Table {
 
     pub fn accepts(&self, local: SocketAddr, peer: IpAddr) -> bool {
         let ranges = self.source_ranges.as_ref().filter(|_| self.frontend(local) == Frontend::Shared);
-        ranges.is_none_or(|ranges| contains(ranges, peer))
+        ranges.is_none_or(|ranges| contains(ranges, peer)) || self.external_addresses.contains(&local.ip())
     }
 
     /// The first object that needs a port, at any address.
@@ -487,6 +532,7 @@ impl Route {
             conditions: Arc::default(),
             precedence: [0; 5],
             priority: i64::MIN,
+            traefik_priority: i64::MIN,
             rule,
             loose_path: None,
         }
@@ -494,7 +540,7 @@ impl Route {
 
     /// A route that comes before all others of its host.
     pub(crate) fn overriding(rule: Arc<Rule>) -> Self {
-        Self { precedence: [usize::MAX; 5], priority: i64::MAX, ..Self::fallback(rule) }
+        Self { precedence: [usize::MAX; 5], priority: i64::MAX, traefik_priority: i64::MAX, ..Self::fallback(rule) }
     }
 }
 
@@ -523,7 +569,7 @@ impl<T> HostMap<T> {
     }
 
     /// Matches by the rules of Ingress: the name, then a wildcard for its first label.
-    fn named<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a T> {
+    pub(crate) fn named<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a T> {
         suffixes(host).take(2).filter_map(|key| self.0.get(key))
     }
 

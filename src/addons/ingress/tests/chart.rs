@@ -82,6 +82,13 @@ async fn the_guards_of_the_chart_hold_or_close() {
         ),
         ("providers: {file: {enabled: true}}", "503 Service"),
         ("rbac: {namespaced: true}", "503 Service"),
+        ("volumes: [{name: static, mountPath: /etc/traefik/, type: configMap}]", "503 Service"),
+        ("volumes: [{name: certificates, mountPath: /etc/traefik/certs, type: secret}]", "200 OK"),
+        ("additionalVolumeMounts: [{name: static, mountPath: /etc/traefik/traefik.yml}]", "503 Service"),
+        ("ingressRoute: {admin: {enabled: true, middlewares: [{name: lan}]}}", "503 Service"),
+        ("{deployment: {replicas: 2}, ingressRoute: {dashboard: {enabled: true}}}", "200 OK"),
+        ("deployment: {replicas: 0}", "503 Service"),
+        ("deployment: {enabled: false}", "503 Service"),
         ("aValueOfTomorrow: 1", "503 Service"),
         ("ports: [", "503 Service"),
     ] {
@@ -91,10 +98,52 @@ async fn the_guards_of_the_chart_hold_or_close() {
     proxy.warned("traefik InvalidValues: valuesContent").await;
 
     let internal = "{service: {type: ClusterIP}, hostNetwork: false, ports: {ssh: {hostPort: 2222}}}";
-    for yaml in ["service: {loadBalancerSourceRanges: [192.0.2.0/24]}", "service: {loadBalancerClass: vpn}", internal] {
+    for yaml in [
+        "service: {loadBalancerSourceRanges: [192.0.2.0/24]}",
+        "service: {loadBalancerClass: vpn}",
+        "service: {type: LoadBalancer, spec: {type: ClusterIP}}",
+        "service: {type: ClusterIP, externalIPs: [192.0.2.1]}",
+        internal,
+    ] {
         proxy.apply(&values(yaml));
-        assert_eq!(proxy.get("web/").await, "");
+        assert_eq!(proxy.get("web/").await, "", "{yaml}");
     }
+    proxy.apply(&values("service: {type: ClusterIP, externalIPs: [127.0.0.1]}"));
+    proxy.check(&[("web/", "<a>")]).await;
+}
+
+#[tokio::test]
+async fn a_variable_or_an_earlier_flag_admits_nobody_whom_traefik_keeps_out() {
+    let mut proxy = Proxy::of_new_cluster().await;
+    proxy.base += &middleware("lan", "ipAllowList: {sourceRange: [192.0.2.7], ipStrategy: {depth: 1}}");
+    proxy.base += &route("r", "Host(`web`)", "a", "middlewares: [{name: lan}]", "");
+    proxy.base += &ingress("i", "ingress/ b", "");
+    proxy.apply(&values(
+        "{providers: {kubernetesIngress: {namespaces: [shop]}}, env: [\
+         {name: TRAEFIK_PROVIDERS_KUBERNETESINGRESS_NAMESPACES, value: default}, \
+         {name: TRAEFIK_ENTRYPOINTS_WEB_FORWARDEDHEADERS_INSECURE, value: 'true'}]}",
+    ));
+    proxy.check(&[("ingress/", "404 Not"), ("web/|X-Forwarded-For: 192.0.2.7", "403 Forbidden")]).await;
+
+    let flag = "--entrypoints.web.forwardedheaders.trustedips";
+    proxy.apply(&values(&format!("additionalArguments: [{flag}=127.0.0.1, {flag}=192.0.2.1]")));
+    proxy.check(&[("web/|X-Forwarded-For: 192.0.2.7", "403 Forbidden")]).await;
+}
+
+#[tokio::test]
+async fn a_flag_for_the_certificates_of_an_entry_point_turns_its_tls_on() {
+    let mut proxy = Proxy::of_new_cluster().await;
+    let port = proxy.reserve();
+    let (pem, key) = certificate("web");
+    proxy.base += &(secret("tls", &pem, &key) + &route("r", "Host(`web`)", "a", "", "entryPoints: [lan]"));
+    proxy.base += "- {kind: TLSStore, name: default, spec: {defaultCertificate: {secretName: tls}}}\n";
+    proxy.apply(&values(&format!(
+        "{{ports: {{lan: {{port: {port}, expose: true}}}}, additionalArguments: ['--entrypoints.lan.http.tls.domains[0].main=web']}}"
+    )));
+
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(tls::client_config(&pem, None).unwrap()));
+    let stream = connector.connect("web".try_into().unwrap(), connect(port).await).await.unwrap();
+    assert!(exchange(stream, &request("web/")).await.contains("<a>"));
 }
 
 #[tokio::test]

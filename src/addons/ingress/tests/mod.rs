@@ -14,6 +14,7 @@ mod ingress;
 mod isolation;
 mod limits;
 mod middlewares;
+mod priorities;
 mod protocols;
 mod reservations;
 mod routers;

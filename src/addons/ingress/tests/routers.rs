@@ -148,6 +148,7 @@ async fn a_client_certificate_is_demanded_whatever_name_the_handshake_had() {
     proxy.base += "- {kind: TLSStore, name: other/default, spec: {defaultCertificate: {secretName: tls}}}\n\
                    - {kind: TLSOption, name: staff, spec: {clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}}}\n";
     proxy.base += &(secret("other/tls", &pem, &key) + &route("open", "Host(`open.corp.test`)", "a", "", "tls: {}"));
+    proxy.base += &route("api", "Host(`staff.corp.test`) && Path(`/api`)", "c", "", "tls: {}");
     proxy.apply(&route("staff", "Host(`staff.corp.test`)", "b", "", "tls: {options: {name: staff}}"));
 
     let get = async |name, line| match proxy.tls(name, &pem, "http/1.1").await {
@@ -156,6 +157,7 @@ async fn a_client_certificate_is_demanded_whatever_name_the_handshake_had() {
     };
     assert!(get("open.corp.test", "open.corp.test/").await.contains("<a>"));
     assert!(get("open.corp.test", "staff.corp.test/").await.contains("421 Mis"));
+    assert!(get("open.corp.test", "staff.corp.test/api").await.contains("421 Mis"));
     assert!(!get("staff.corp.test", "staff.corp.test/").await.contains("HTTP"));
 
     let identity = skiff_security::Identity { certificate: client_pem, key: client_key };

@@ -44,6 +44,8 @@ pub struct Chart {
     pub source_ranges: Option<Vec<IpNet>>,
     /// Traefik has no port outside the cluster, as behind a tunnel.
     pub is_internal: bool,
+    /// Clients outside the cluster would reach Traefik only at these external IPs. An empty list restricts nothing.
+    pub only_addresses: Vec<IpAddr>,
     /// Traefik's Service would get no address from the cluster's usual load balancer.
     pub has_no_balancer: bool,
     /// Ingresses may name this class in place of `traefik`.
@@ -141,14 +143,17 @@ impl Chart {
         let ranges = SOURCE_RANGES.into_iter().find(|key| values.has(key));
         self.source_ranges = ranges.map(|key| values.take_parsed(key, networks).unwrap_or_default());
 
-        let kind = values.take("service.type").or(values.take("service.spec.type"));
+        let kind = values.take("service.spec.type").or(values.take("service.type"));
         let has_service = values.take_parsed("service.enabled", boolean).unwrap_or(true);
         let has = |key: &str| values.has(key);
-        let uses_host =
-            is_on_host || has("service.externalips") || (has("ports.web.hostport") && has("ports.websecure.hostport"));
+        let uses_host = is_on_host || (has("ports.web.hostport") && has("ports.websecure.hostport"));
         // A load balancer with a class is often that of a VPN, so the addresses of the nodes must not lead past it.
         let has_class = has("service.loadbalancerclass") || has("service.spec.loadbalancerclass");
-        self.is_internal = (!has_service || has_class || kind.as_deref() == Some("ClusterIP")) && !uses_host;
+        let is_off_nodes = (!has_service || has_class || kind.as_deref() == Some("ClusterIP")) && !uses_host;
+        if is_off_nodes && has_service {
+            self.only_addresses = values.take_parsed("service.externalips", addresses).unwrap_or_default();
+        }
+        self.is_internal = is_off_nodes && self.only_addresses.is_empty();
         self.has_no_balancer = !has_service || has_class || kind.is_some_and(|kind| kind != "LoadBalancer");
     }
 
@@ -243,10 +248,13 @@ impl Keys<'_> {
         let is_tls = ["tls", "tls.enabled"].map(|rest| self.values.take_parsed(&self.key(rest), tls));
         self.values.take_parsed(&self.key("tls.options"), |name| (name == "default").then_some(()).ok_or(()));
 
+        // As flags, the settings of TLS also turn it on.
+        let implies_tls = self.values.keys_below(&self.key("tls.")).next().is_some();
+
         let mut entry_point = EntryPoint {
             port: of_host.or(of_service),
             is_only_on_host: !is_exposed && of_host.is_some(),
-            is_tls: is_tls.contains(&Some(true)),
+            is_tls: is_tls.into_iter().flatten().reduce(|one, other| one || other).unwrap_or(implies_tls),
             is_default: self.flag("asdefault").unwrap_or(false),
             redirect: self.redirection(),
             trusted_proxies: self.trusted("forwardedheaders"),

@@ -12,7 +12,14 @@ const IRRELEVANT: &[&str] = &[
     "core.defaultrulesyntax",
     "deployment",
     "enabled",
-    "global",
+    "global.azure",
+    "global.cattle",
+    "global.checknewversion",
+    "global.imagepullsecrets",
+    "global.imageregistry",
+    "global.notappendxforwardedfor",
+    "global.sendanonymoususage",
+    "global.systemdefaultregistry",
     "image",
     "ingressclass",
     "livenessprobe",
@@ -60,7 +67,8 @@ const HARMLESS: &[&str] = &[
     "fullnameoverride",
     "gateway",
     "gatewayclass",
-    "ingressroute",
+    "ingressroute.dashboard",
+    "ingressroute.healthcheck",
     "instancelabeloverride",
     "metrics",
     "nameoverride",
@@ -136,7 +144,12 @@ pub fn discard_irrelevant(values: &mut Values) {
     }
     off.extend(HARMLESS_IF_FALSE.iter().filter(|key| values.is_false(key)).map(|key| (*key).to_owned()));
 
-    values.discard(|key| IRRELEVANT.iter().copied().chain(off.iter().map(String::as_str)).any(|it| is_below(key, it)));
+    // A Traefik that does not run publishes nothing.
+    let stopping =
+        Vec::from_iter(["deployment.enabled", "deployment.replicas"].into_iter().filter(|key| values.is_false(key)));
+    let is_listed =
+        |key: &str| IRRELEVANT.iter().copied().chain(off.iter().map(String::as_str)).any(|it| is_below(key, it));
+    values.discard(|key| is_listed(key) && !stopping.contains(&key));
 }
 
 pub fn is_harmless(key: &str) -> bool {
@@ -146,5 +159,5 @@ pub fn is_harmless(key: &str) -> bool {
 }
 
 fn is_below(key: &str, start: &str) -> bool {
-    key.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '/']))
+    key.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '/', '[']))
 }

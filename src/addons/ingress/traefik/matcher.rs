@@ -94,6 +94,19 @@ impl Matcher {
         }
     }
 
+    /// Returns whether an expression for the host rules out every request for `host`.
+    pub fn excludes_host(&self, host: &str) -> bool {
+        match self {
+            Self::All(all) => all.iter().any(|matcher| matcher.excludes_host(host)),
+            Self::Any(any) => any.iter().all(|matcher| matcher.excludes_host(host)),
+            Self::HostRegex(expression) => {
+                let mut budget = Budget::SHARED_THREAD;
+                !expression.matches(host, &mut budget) && !budget.is_exceeded()
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the number of comparisons.
     pub fn size(&self) -> usize {
         match self {

@@ -203,6 +203,10 @@ pub fn new_restrictions(snap: &Snapshot) -> Restrictions {
             "providers.kubernetesIngress will unpublish the Ingresses that it excludes",
         ),
         (chart.is_internal && !running.is_internal, "with these values of service, the ingress will answer only pods"),
+        (
+            chart.only_addresses != running.only_addresses,
+            "with these values of service, the ingress will answer other clients than pods only at service.externalIPs",
+        ),
         (refusals(&chart) != refusals(&running), "allowExternalNameServices will close the routes to ExternalNames"),
     ];
     Restrictions {

@@ -7,8 +7,14 @@ use skiff_object::{Tree, TreePath};
 
 /// These lists have flags of Traefik itself.
 const ARGUMENTS: [&str; 2] = ["globalArguments", "additionalArguments"];
-/// Traefik joins the values of a repeated flag of these.
-const LISTS: [&str; 3] = [".middlewares", ".trustedips", ".namespaces"];
+/// Traefik joins the values of a repeated flag of these. For an entry point, it keeps only the last one at some of its
+/// starts. So the trusted proxies, which admit more clients, are not joined.
+const LISTS: [&str; 2] = [".middlewares", ".namespaces"];
+/// The chart always has flags, and Traefik then ignores its variables. So those that end in this way, which would admit
+/// more clients, have no effect here either.
+const WIDENING: [&str; 5] = [".allowcrossnamespace", ".asdefault", ".insecure", ".insecureskipverify", ".trustedips"];
+/// These lists say what is mounted into Traefik's container.
+const MOUNTS: [&str; 2] = ["volumes", "additionalVolumeMounts"];
 /// `null` removes the chart's default, which turns these off.
 const SWITCHES: [&str; 3] = [".enabled", ".expose", ".expose.default"];
 
@@ -28,17 +34,31 @@ impl Values {
         let variables = tree.unset("env").unwrap_or_default();
         let mut values = Self::default();
 
-        // They come first, so that they replace no value and no argument.
-        for variable in variables.as_array().into_iter().flatten() {
-            if let Some(name) = variable.text("name").strip_prefix("TRAEFIK_") {
-                values.insert(&name.replace('_', "."), split(variable.text("value")));
-            }
-        }
         values.add_tree("", &tree);
         for argument in arguments.iter().filter_map(Tree::as_array).flatten().filter_map(Tree::as_str) {
             let argument = argument.trim().trim_start_matches('-');
             let (name, value) = argument.split_once('=').unwrap_or((argument, "true"));
             values.insert(name, split(value));
+        }
+
+        for variable in variables.as_array().into_iter().flatten() {
+            let Some(name) = variable.text("name").strip_prefix("TRAEFIK_") else { continue };
+            let name = name.replace('_', ".");
+            let key = key_of(&name);
+            // Of what is set already, a variable can only lengthen the list of middlewares.
+            let is_free = !values.has(&key) || key.ends_with(".middlewares");
+            if is_free && !WIDENING.iter().any(|end| key.ends_with(end)) {
+                values.insert(&name, split(variable.text("value")));
+            }
+        }
+
+        for list in MOUNTS {
+            if let Some(path) =
+                tree.items(list).iter().map(|it| it.text("mountPath")).find(|path| is_configuration(path))
+            {
+                // As with the flag of this name, the file replaces all flags.
+                values.0.insert("configfile".into(), Value { name: format!("{list} ({path:.80})"), items: Vec::new() });
+            }
         }
         values
     }
@@ -97,12 +117,7 @@ impl Values {
     }
 
     fn insert(&mut self, name: &str, mut items: Vec<String>) {
-        let mut key = name.to_ascii_lowercase();
-        // The chart calls an entry point a port, and its older versions leave out `http`.
-        if let Some(rest) = key.strip_prefix("entrypoints.").or(key.strip_prefix("ports.")) {
-            key = format!("ports.{}", rest.replacen(".http.", ".", 1));
-        }
-
+        let key = key_of(name);
         items.retain(|item| !item.is_empty());
         let earlier = self.0.remove(&key).filter(|_| LISTS.iter().any(|end| key.ends_with(end)));
         items.splice(..0, earlier.into_iter().flat_map(|earlier| earlier.items));
@@ -125,6 +140,22 @@ pub fn merge(earlier: &mut Tree, later: Tree) {
         }
         (earlier, later) => *earlier = later,
     }
+}
+
+fn key_of(name: &str) -> String {
+    let key = name.to_ascii_lowercase();
+    // The chart calls an entry point a port, and its older versions leave out `http`.
+    match key.strip_prefix("entrypoints.").or(key.strip_prefix("ports.")) {
+        Some(rest) => format!("ports.{}", rest.replacen(".http.", ".", 1)),
+        None => key,
+    }
+}
+
+/// Returns whether Traefik finds its static configuration in a mount at `path`, without a flag that names it.
+fn is_configuration(path: &str) -> bool {
+    let path = path.trim_end_matches('/');
+    let file = path.strip_prefix("/etc/traefik").unwrap_or(path);
+    path == "/etc/traefik" || ["/traefik.toml", "/traefik.yaml", "/traefik.yml"].contains(&file)
 }
 
 fn text(scalar: &Tree) -> String {

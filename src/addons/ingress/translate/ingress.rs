@@ -7,12 +7,14 @@ use http::{HeaderName, StatusCode};
 
 use super::super::expression::{Anchor, Budget, literal_start};
 use super::super::path::PathMatch;
+use super::super::priority;
 use super::super::reservation::Certificate;
 use super::super::rule::{Backend, Filter, Reach, Rule, Source};
 use super::super::snippet::{Snippets, Step};
 use super::super::spelling::LooseMatch;
 use super::super::status;
 use super::super::table::{Condition, Frontend, PortProtocol, Route, TextMatch, Tls};
+use super::super::traefik::chart::WEB;
 use super::annotations::{self, Options, SERVER_SNIPPET};
 use super::canary::{CanaryPath, is_canary};
 use super::challenges::is_solver;
@@ -26,7 +28,7 @@ use skiff_object::kind::INGRESS;
 use skiff_object::view::{Ingress, IngressBackend, IngressClass, IngressPath, IngressSpec, IngressTls};
 
 /// Of expressions, and of the patterns of Traefik 2.
-const PATTERN_MARKS: [char; 4] = ['*', '(', '[', '{'];
+pub const PATTERN_MARKS: [char; 4] = ['*', '(', '[', '{'];
 
 /// The first Ingress that asked for something, by a description of it.
 pub type Claims = HashMap<String, (Source, EntryPoints)>;
@@ -249,6 +251,7 @@ impl Translator<'_> {
 
             let shown = if host.is_empty() { "*" } else { host };
             let filters = self.ingress_filters(source, &options, host, has_tls || options.is_passthrough);
+            self.add_priority_guards(source, &options, rule, &filters);
             for path in rule.http.iter().flat_map(|http| &http.paths) {
                 let description = describe(host, path);
                 let Some(share) = self.claim_path(source, &description, &options, claims) else { continue };
@@ -277,7 +280,7 @@ impl Translator<'_> {
                 }
                 share.restrict(&mut route);
                 if options.priority.is_some() || matches!(share, Share::ByPriority) || route.rule.has_guards() {
-                    self.rank(host, path, &options, &route, share);
+                    self.rank(host, &options, &route, share);
                 }
                 self.add_ingress_route(host, route, &options);
             }
@@ -286,7 +289,9 @@ impl Translator<'_> {
                 self.out.table.ingress_routes.add(host, Route::fallback(rule));
             }
         }
+        // Traefik ignores a default backend beside rules. Under another name, it would lack the guards of their hosts.
         if let Some(backend) = &spec.default_backend
+            && (options.dialect != Dialect::Traefik || spec.rules.is_empty())
             && self.claim(source, "the default backend for other hosts".into(), claims)
         {
             let filters = self.ingress_filters(source, &options, "", false);
@@ -374,7 +379,13 @@ impl Translator<'_> {
         Some(Share::Scheme(scheme))
     }
 
-    fn ingress_route(&mut self, host: &str, path: &IngressPath, options: &Options, mut rule: Arc<Rule>) -> Route {
+    pub(super) fn ingress_route(
+        &mut self,
+        host: &str,
+        path: &IngressPath,
+        options: &Options,
+        mut rule: Arc<Rule>,
+    ) -> Route {
         let matcher =
             if path.path_type == "ImplementationSpecific" { options.path_matcher } else { PathMatcher::Prefix };
         let is_exact = path.path_type == "Exact" || matcher == PathMatcher::Exact;
@@ -403,7 +414,7 @@ impl Translator<'_> {
         };
 
         // Everybody may lower the priority of their own path.
-        let usual = traefik::priority(host, path);
+        let usual = traefik::priority(host, &path.path, is_exact);
         let wanted =
             options.priority.filter(|it| *it < usual || (!host.is_empty() && self.owns_host(&rule.source, host)));
         let priority = wanted.unwrap_or(usual);
@@ -415,7 +426,9 @@ impl Translator<'_> {
             Some(wanted) if wanted < usual => [0, rank(wanted), 0, 0, 0],
             Some(wanted) => [1 + usize::from(is_exact), length.saturating_add(rank(wanted - usual)), 0, 0, 0],
         };
-        let mut route = Route { path: matched, precedence, priority, ..Route::fallback(rule) };
+        let in_full = options.priority.unwrap_or_else(|| traefik::priority_of_pattern(host, &path.path, is_exact));
+        let traefik_priority = priority::in_traefik(in_full);
+        let mut route = Route { path: matched, precedence, priority, traefik_priority, ..Route::fallback(rule) };
         self.guard_spellings(&mut route);
         if let (Some(loose_path), PathMatch::Prefix(_)) = (&mut route.loose_path, &route.path)
             && let Some(start) = meant_start(path, options.dialect)
@@ -426,11 +439,10 @@ impl Translator<'_> {
     }
 
     /// Lets a route win by Traefik's priority, where Kubernetes' order of hosts and paths would choose another.
-    fn rank(&mut self, host: &str, path: &IngressPath, options: &Options, route: &Route, share: Share) {
+    fn rank(&mut self, host: &str, options: &Options, route: &Route, share: Share) {
         if host.is_empty() || host.starts_with('*') {
             if options.priority.is_some() || options.dialect == Dialect::Traefik {
-                let priority = options.priority.unwrap_or_else(|| traefik::priority_of_pattern(host, path));
-                self.out.table.ranked_patterns.add(host, Route { priority, ..route.clone() });
+                self.out.table.ranked_patterns.add(host, Route { priority: route.traefik_priority, ..route.clone() });
             }
         } else if (options.priority.is_some() || matches!(share, Share::ByPriority))
             && self.owns_host(&route.rule.source, host)
@@ -537,9 +549,13 @@ impl Translator<'_> {
             && options.entry_points == EntryPoints::Web
             && policy.snippets.is_empty()
             && !filters.iter().any(needs_tls_too);
+        // But at the other port, they would get past the guards of the entry point.
+        let web = self.routers.state.chart.entry_points.get(WEB);
+        let is_behind_web = options.entry_points == EntryPoints::Web
+            && web.is_some_and(|web| web.closed_by.is_some() || !web.middlewares.is_empty());
         if options.entry_points == EntryPoints::Further {
             policy.reach = Reach::Neither;
-        } else if is_plain_only {
+        } else if is_plain_only || is_behind_web {
             policy.reach = Reach::Plain;
         }
         self.rule(source, filters, backends, policy)

@@ -25,6 +25,7 @@ mod limits;
 mod listener;
 mod matches;
 mod memo;
+mod priority_guards;
 mod references;
 mod reservations;
 mod route;

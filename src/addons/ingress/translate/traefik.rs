@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use skiff_object::StringMap;
 use skiff_object::kind::SERVICE;
-use skiff_object::view::{Ingress, IngressBackend, IngressPath, IngressPort, Service};
+use skiff_object::view::{Ingress, IngressBackend, IngressPort, Service};
 
 use super::annotations::{AFFINITY_COOKIE, Options, cookie_name};
 use super::ingress_class::Dialect;
@@ -133,7 +133,7 @@ impl Translator<'_> {
         options.further_entry_points.iter().filter_map(|name| self.open_entry_point(source, name, protocol)).collect()
     }
 
-    /// An Ingress's backends are not verified without a ServersTransport, so one that fails closes nothing.
+    /// Fails if the ServersTransport cannot be applied, since the backend would then not be verified.
     pub(super) fn through_transport(
         &mut self,
         source: &Source,
@@ -149,17 +149,23 @@ impl Translator<'_> {
 }
 
 /// Returns the length of the rule that Traefik makes of a path of an Ingress.
-pub fn priority(host: &str, path: &IngressPath) -> i64 {
-    let of_host = if host.is_empty() { 0 } else { "Host(``) && ".len() + host.len() };
-    let matcher = if path.path_type == "Exact" { "Path(``)" } else { "PathPrefix(``)" };
-    (of_host + matcher.len() + path.path.len()) as i64
+pub fn priority(host: &str, path: &str, is_exact: bool) -> i64 {
+    rule_length((!host.is_empty()).then(|| "Host(``)".len() + host.len()), path, is_exact)
 }
 
-/// Returns the priority of a path with a wildcard or no host. Traefik makes a longer rule of a wildcard.
-pub fn priority_of_pattern(host: &str, path: &IngressPath) -> i64 {
-    let Some(suffix) = host.strip_prefix('*') else { return priority(host, path) };
-    let of_host = "HostRegexp(`^[a-zA-Z0-9-]+$`) && ".len() + suffix.len() + suffix.matches('.').count();
-    of_host as i64 + priority("", path)
+/// As [`priority`], but counts a wildcard as the expression that Traefik makes of it.
+pub fn priority_of_pattern(host: &str, path: &str, is_exact: bool) -> i64 {
+    let Some(suffix) = host.strip_prefix('*') else { return priority(host, path, is_exact) };
+    // Each dot gets a backslash, which the quoting doubles.
+    let of_host = "HostRegexp(`^[a-zA-Z0-9-]+$`)".len() + suffix.len() + 2 * suffix.matches('.').count();
+    rule_length(Some(of_host), path, is_exact)
+}
+
+fn rule_length(of_host: Option<usize>, path: &str, is_exact: bool) -> i64 {
+    let matcher = if is_exact { "Path(``)" } else { "PathPrefix(``)" };
+    let of_path = (!path.is_empty()).then(|| matcher.len() + path.len() + path.matches(['\\', '"']).count());
+    let parts = of_host.into_iter().chain(of_path);
+    parts.reduce(|first, second| first + " && ".len() + second).unwrap_or(0) as i64
 }
 
 pub fn has_priority(ingress: &Source) -> bool {

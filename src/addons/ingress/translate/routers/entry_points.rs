@@ -38,14 +38,7 @@ impl Translator<'_> {
         let tree = source.object.tree();
         let spec = Field::spec(&tree);
         let protocol = if spec.at("tls").given().is_some() { PortProtocol::Tls } else { plain };
-        let names = match spec.at("entryPoints").texts() {
-            Ok(listed) if listed.is_empty() => self.default_entry_points(plain),
-            Ok(listed) => listed.into_iter().map(str::to_ascii_lowercase).collect(),
-            Err(problem) => {
-                self.warn(&source, problem);
-                Vec::new()
-            }
-        };
+        let names = self.entry_point_names(&source, &spec, plain);
 
         let mut ports = Vec::new();
         let mut problems = Vec::new();
@@ -67,6 +60,17 @@ impl Translator<'_> {
             }
         }
         Served { source, ports }
+    }
+
+    pub(super) fn entry_point_names(&mut self, source: &Source, spec: &Field<'_>, plain: PortProtocol) -> Vec<String> {
+        match spec.at("entryPoints").texts() {
+            Ok(listed) if listed.is_empty() => self.default_entry_points(plain),
+            Ok(listed) => listed.into_iter().map(str::to_ascii_lowercase).collect(),
+            Err(problem) => {
+                self.warn(source, problem);
+                Vec::new()
+            }
+        }
     }
 
     /// A further entry point has one protocol, so a route for HTTP must name it, unless it has the mark of a default.
@@ -146,7 +150,9 @@ impl Translator<'_> {
         let class = Source { kind: &INGRESS_CLASS, object: class.clone() };
         let state = self.routers.state.clone();
 
-        let pods = state.chart.is_internal.then(|| self.inputs.network.pod_networks.to_vec());
+        let is_for_pods = state.chart.is_internal || !state.chart.only_addresses.is_empty();
+        let pods = is_for_pods.then(|| self.inputs.network.pod_networks.to_vec());
+        self.out.table.external_addresses.clone_from(&state.chart.only_addresses);
         self.out.table.source_ranges = pods.or_else(|| state.chart.source_ranges.clone());
 
         for (name, wanted) in &state.chart.entry_points {

@@ -8,10 +8,11 @@ use http::StatusCode;
 use super::entry_points::Served;
 use super::fields::{Field, Read};
 use super::{CLOSED, rules};
+use crate::priority::{PriorityGuard, in_traefik};
 use crate::reservation::Certificate;
 use crate::rule::{Filter, Policy, Rule, Source};
 use crate::spelling::LooseMatch;
-use crate::table::{Condition, Route};
+use crate::table::{Condition, PortProtocol, Route};
 use crate::traefik::matcher::Matcher;
 use crate::traefik::syntax;
 use crate::translate::ingress::Claims;
@@ -79,31 +80,73 @@ impl Translator<'_> {
         Ok(self.rule(source, filters, backends, policy))
     }
 
+    /// The route publishes nothing. But an Ingress for the same host must not serve what the route protects.
+    pub(super) fn keep_guards_of_held_route(&mut self, source: &Source) {
+        let tree = source.object.tree();
+        let spec = Field::spec(&tree);
+        let names = self.entry_point_names(source, &spec, PortProtocol::Http);
+        let ports = Vec::from_iter(names.iter().filter_map(|name| self.port_of_entry_point(name)));
+
+        for route in spec.at("routes").items().unwrap_or_default().iter().filter(|route| may_guard(route)) {
+            let rule = match self.referenced_chain(source, &route.at("middlewares")) {
+                Ok(chain) => self.rule(source, chain.filters, Vec::new(), Policy::default()),
+                Err(Problem(reason, why)) => {
+                    self.warn(source, Problem(reason, format!("{why}; {CLOSED}")));
+                    self.closed_rule(source, StatusCode::SERVICE_UNAVAILABLE)
+                }
+            };
+            // The guards of a rule that is not understood cover its whole hosts.
+            let (router, hosts) = self.router(source, route, rule.clone(), ports.len()).unwrap_or_else(|_| {
+                let hosts = hosts_of(route);
+                let has_room = self.usage.reserve(source, Limit::ClosedHosts, hosts.len() * ports.len()).is_ok();
+                (Route::overriding(rule), if has_room { hosts } else { BTreeSet::new() })
+            });
+            hosts.iter().for_each(|host| self.add_guards_of_router(ports.iter().copied(), host, &router));
+        }
+    }
+
     fn add_router(&mut self, served: &Served, route: &Field<'_>, rule: Arc<Rule>) -> Read<()> {
-        let source = &served.source;
+        let (router, hosts) = self.router(&served.source, route, rule, served.ports.len())?;
+        for host in hosts {
+            self.add_to_ports(served, &host, &router);
+        }
+        Ok(())
+    }
+
+    /// Also returns the hosts under which the table has to list the router.
+    fn router(
+        &mut self,
+        source: &Source,
+        route: &Field<'_>,
+        rule: Arc<Rule>,
+        port_count: usize,
+    ) -> Read<(Route, BTreeSet<String>)> {
         let matcher = Arc::new(self.matcher(source, route, rule.has_guards())?);
-        let hosts: BTreeSet<&str> = matcher.hosts().map_or([""].into(), BTreeSet::from_iter);
-        self.usage.reserve(source, Limit::Routes, hosts.len() * served.ports.len() + matcher.size() / 8)?;
+        let hosts = BTreeSet::from_iter(matcher.hosts().unwrap_or_else(|| vec![""]).into_iter().map(str::to_owned));
+        self.usage.reserve(source, Limit::Routes, hosts.len() * port_count + matcher.size() / 8)?;
 
         // The table has compared the host already.
         let needs_matcher = !matches!(*matcher, Matcher::Host(_));
         let router = Route {
             conditions: needs_matcher.then(|| Condition::Rule(matcher.clone())).into_iter().collect(),
-            priority: priority(route)?,
             loose_path: (rule.has_guards() && matcher.reads_path()).then(|| LooseMatch::prefix("/")),
-            ..Route::fallback(rule)
+            ..with_priority(rule, priority(route)?)
         };
-        for host in hosts {
-            self.add_to_ports(served, host, &router);
+        Ok((router, hosts))
+    }
+
+    fn add_guards_of_router(&mut self, ports: impl Iterator<Item = u16>, host: &str, router: &Route) {
+        if router.rule.has_guards() {
+            let guard = PriorityGuard { route: router.clone(), for_others: Some(router.rule.clone()) };
+            ports.for_each(|port| self.out.table.priority_guards.add(port, host, guard.clone()));
         }
-        Ok(())
     }
 
     /// Closes the hosts of a rule that is not understood. Only a route that may have guards hides the other routes.
     fn close_hosts_of(&mut self, served: &Served, route: &Field<'_>) {
         let rule = self.closed_rule(&served.source, StatusCode::SERVICE_UNAVAILABLE);
         let priority = if may_guard(route) { priority(route).unwrap_or(i64::MAX) } else { i64::MIN };
-        let router = Route { priority, ..Route::fallback(rule) };
+        let router = with_priority(rule, priority);
 
         for host in hosts_of(route) {
             if self.usage.reserve(&served.source, Limit::ClosedHosts, served.ports.len()).is_ok() {
@@ -119,6 +162,7 @@ impl Translator<'_> {
         for key in &served.ports {
             self.out.table.ports.get_mut(key).into_iter().for_each(|port| port.routers.add(host, router.clone()));
         }
+        self.add_guards_of_router(served.ports.iter().map(|(port, _)| *port), host, router);
 
         // The setting also covers the hosts that only HTTPS serves.
         let settings = &self.out.table.settings;
@@ -129,6 +173,10 @@ impl Translator<'_> {
             self.out.table.ports.get_mut(&web).into_iter().for_each(|port| port.routers.add(host, redirect.clone()));
         }
     }
+}
+
+fn with_priority(rule: Arc<Rule>, priority: i64) -> Route {
+    Route { priority, traefik_priority: in_traefik(priority), ..Route::fallback(rule) }
 }
 
 fn may_guard(route: &Field<'_>) -> bool {

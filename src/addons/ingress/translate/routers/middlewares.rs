@@ -87,6 +87,12 @@ impl Translator<'_> {
         Ok(chain)
     }
 
+    /// Returns whether one of the `names` of an annotation is that of a Middleware in the namespace of `source`.
+    pub fn names_own_middleware(&self, source: &Source, names: &[String]) -> bool {
+        let mut found = names.iter().filter_map(|name| self.named(source, &MIDDLEWARE, name).ok());
+        found.any(|middleware| middleware.namespace() == source.namespace())
+    }
+
     pub(super) fn referenced_chain(&mut self, source: &Source, references: &Field<'_>) -> Read<Chain> {
         self.chain_at(source, references, 0)
     }

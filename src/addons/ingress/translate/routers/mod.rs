@@ -41,6 +41,8 @@ pub struct Routers {
     pub state: Arc<State>,
     http: Vec<Served>,
     tcp: Vec<Served>,
+    /// Traefik may have served these routes, and skiff does not.
+    held: Vec<Source>,
     /// For each set of addresses, this is a route for HTTP that was written for Traefik.
     first_routes: BTreeMap<Frontend, Source>,
     /// A Middleware is translated once, however many routes use it.
@@ -56,6 +58,8 @@ pub struct Routers {
 enum Owner {
     /// The value is the name of one of skiff's IngressClasses.
     Skiff(String),
+    /// Traefik may have served the route, so its guards still cover the requests that it would have got.
+    Held(String),
     Nobody(String),
     Other,
 }
@@ -92,6 +96,13 @@ impl Translator<'_> {
                 None => self.close_skipped_route(&served),
             }
         }
+        for source in std::mem::take(&mut self.routers.held) {
+            if *source.kind.kind == *INGRESS_ROUTE[0].kind
+                && let Some(_working) = self.enter(&source)
+            {
+                self.keep_guards_of_held_route(&source);
+            }
+        }
         for served in std::mem::take(&mut self.routers.tcp) {
             if let Some(_working) = self.enter(&served.source) {
                 self.tcp_route_object(&served, claims);
@@ -125,6 +136,10 @@ impl Translator<'_> {
                     self.join_class(&source, &class);
                     served.push(open(self, source));
                 }
+                Owner::Held(why) => {
+                    self.warn(&source, Problem("NotServed", why));
+                    self.routers.held.push(source);
+                }
                 Owner::Nobody(why) => self.warn(&source, Problem("NotServed", why)),
                 Owner::Other => (),
             }
@@ -150,12 +165,12 @@ fn owner(route: &ObjectRef, snap: &Snapshot, state: &State) -> Owner {
         return Owner::Other;
     }
     if !state.serves_resources {
-        return state.why_held().map_or(Owner::Other, Owner::Nobody);
+        return state.why_held().map_or(Owner::Other, Owner::Held);
     }
 
     let wanted = state.chart.resource_class.as_deref();
     match (&state.chart.unknown_selection, name) {
-        (Some(value), _) => Owner::Nobody(format!("the value {value} of the HelmChartConfig may exclude this route")),
+        (Some(value), _) => Owner::Held(format!("the value {value} of the HelmChartConfig may exclude this route")),
         _ if name == wanted || (wanted.is_none() && name == Some(traefik::CLASS)) => Owner::Skiff(crate::CLASS.into()),
         (None, Some(name)) => Owner::Nobody(super::ingress_class::missing_class(name)),
         (None, None) => Owner::Nobody("the HelmChartConfig serves only routes with its ingressClass".into()),
