@@ -4,10 +4,10 @@
 //! run beside them and share their freeze. Without a job, nothing here runs.
 
 mod backup;
-mod copy;
-mod freeze;
 mod compare;
 mod comparison;
+mod copy;
+mod freeze;
 mod hooks;
 mod moment;
 mod relay;
