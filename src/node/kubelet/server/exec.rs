@@ -97,11 +97,12 @@ async fn run(
     outbox: &Outbox,
     streams: &Streams,
 ) -> Result<u32, Failure> {
-    let (process, Pipes { stdin, stdout, stderr }) = command.start().await?;
+    let (mut process, Pipes { stdin, stdout, stderr }) = command.start().await?;
     let mut end = pin!(async {
         let outputs =
             async { tokio::try_join!(emit(stdout, streams.stdout, outbox), emit(stderr, streams.stderr, outbox)) };
         let (emitted, code) = tokio::join!(outputs, process.wait());
+        process.delete().await;
         emitted?;
         Ok(code?)
     });

@@ -47,7 +47,7 @@ pub struct Pipes {
     pub stderr: Receiver,
 }
 
-/// A command that has started. containerd keeps its record until [`Process::wait`] returns, or the container ends.
+/// A command that has started. containerd keeps its record until [`Process::delete`], or the end of the container.
 pub struct Process {
     tasks: TasksClient<Channel>,
     container: String,
@@ -106,11 +106,9 @@ impl Command {
 
 impl Process {
     /// Returns the exit code.
-    pub async fn wait(mut self) -> Result<u32, ExecError> {
+    pub async fn wait(&mut self) -> Result<u32, ExecError> {
         let wait = api::WaitRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
-        let ended = self.tasks.wait(in_namespace(wait)).await;
-        self.delete().await;
-        Ok(ended?.into_inner().exit_status)
+        Ok(self.tasks.wait(in_namespace(wait)).await?.into_inner().exit_status)
     }
 
     async fn start(&mut self) -> Result<(), Status> {
@@ -122,7 +120,8 @@ impl Process {
         in_time(self.tasks.close_io(in_namespace(close))).await.map(drop)
     }
 
-    async fn delete(mut self) {
+    /// The shim then drops the output that has not been read.
+    pub async fn delete(mut self) {
         let delete = api::DeleteProcessRequest { container_id: self.container, exec_id: self.id };
         if let Err(status) = in_time(self.tasks.delete_process(in_namespace(delete))).await {
             tracing::debug!(error = status.message(), "cannot delete the record of a command");

@@ -20,6 +20,11 @@ for websockets in true false; do
   is "a missing program, $with" 'exit 1 .*nowhere.*' "$(run nowhere <$D/dump) $(cat $D/errors)"
 done
 
+# The command fills all buffers and ends, long before anybody reads.
+k exec -i shell -- sh -c 'timeout 3 tee /dev/shm/written </dev/zero; touch /dev/shm/done' </dev/null 2>/dev/null |
+  { within 60 k exec shell -- test -e /dev/shm/done; sleep 4; wc -c >$D/read; }
+is "output that is lost to a late reader" 0 $(($(k exec shell -- sh -c 'wc -c </dev/shm/written; rm /dev/shm/written') > $(cat $D/read)))
+
 look='id -u; pwd; echo $WORD; grep -E "CapBnd|NoNewPrivs|Seccomp:" /proc/self/status'
 is "the user, the rights and the variables" "$(k exec shell -- sh -c "$look"; echo 'exit 0')" "$(run sh -c "$look" </dev/null)"
 
