@@ -30,8 +30,9 @@ pub async fn of_strangers(data_dir: &Path, node: &NodeConfig, network: &NetworkC
         return Vec::new();
     }
 
-    let (network, admitted) = (network.clone(), node.admitted_networks.clone());
-    let Strangers { visitors, routed } = match Scope::blocking(move || strangers::find(&network, &admitted)).await {
+    let (network, node) = (network.clone(), node.clone());
+    let finding = Scope::blocking(move || strangers::find(&network, &node.ips, &node.admitted_networks));
+    let Strangers { visitors, routed } = match finding.await {
         Ok(strangers) => strangers,
         Err(error) => {
             let cause = ErrorChain(&error);

@@ -5,6 +5,7 @@
 mod rules;
 pub mod strangers;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::rules::{Boundary, Facts};
+use crate::netlink::survey::Survey;
 use crate::nft::{ApplyError, Family, Reporter, Table, monitor};
-use crate::{KernelNames, kernel, overlay};
+use crate::{KernelNames, kernel, netlink, overlay};
 use skiff_base::error::ErrorChain;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
@@ -50,6 +52,8 @@ struct Keeper {
     cache: Arc<Cache>,
     tables: [(Family, Table<Boundary>); 2],
     removals: watch::Receiver<()>,
+    /// The addresses and routes of the machine.
+    network_changes: watch::Receiver<u64>,
     reporter: Reporter,
     may_forward: watch::Sender<bool>,
 }
@@ -69,6 +73,7 @@ pub fn start(
         config: Arc::new(config),
         cache,
         removals: kernel.own,
+        network_changes: netlink::monitor::start(scope),
         reporter: Reporter::of_boundary(problems),
         may_forward,
     };
@@ -90,7 +95,7 @@ impl Keeper {
         let mut changes = self.cache.subscribe(&[&NODE, &SERVICE]);
         // Until then, the rules in the kernel are better than rules without nodes.
         self.cache.synced().await;
-        let mut facts = self.facts();
+        let mut facts = self.facts(BTreeSet::new()).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let failure = self.apply(&facts).await.err();
@@ -105,8 +110,9 @@ impl Keeper {
                 changed = timeout(POLL_INTERVAL, address_change(&mut changes, &self.config)) => if changed.is_ok() {
                     sleep(DEBOUNCE).await;
                     changes.take();
-                    facts = self.facts();
+                    facts = self.facts(facts.uplinks).await;
                 },
+                Ok(()) = self.network_changes.changed() => facts = self.facts(facts.uplinks).await,
             }
             if Instant::now() >= next_check {
                 for (_, table) in &mut self.tables {
@@ -117,7 +123,9 @@ impl Keeper {
         }
     }
 
-    fn facts(&self) -> Facts {
+    /// `known_uplinks` stay if the kernel does not answer.
+    async fn facts(&self, known_uplinks: BTreeSet<String>) -> Facts {
+        let survey = Survey::take().await;
         let snap = self.cache.snapshot();
         let nodes = snap.list::<Node>("");
         let has_link =
@@ -130,6 +138,7 @@ impl Keeper {
             families: Family::ALL.into_iter().filter(|it| addresses.iter().any(|ip| Family::of(*ip) == *it)).collect(),
             added_cluster_ips: services.iter().flat_map(|service| added_cluster_ips(service, &self.config)).collect(),
             has_tunnel: self.config.backend == Backend::Vxlan && (nodes.len() > 1 || has_link),
+            uplinks: survey.map_or(known_uplinks, |survey| uplinks(&survey, &addresses)),
             is_router: false,
         }
     }
@@ -148,6 +157,13 @@ impl Keeper {
         }
         Ok(())
     }
+}
+
+/// The names of the links that have a default route or the address of a node.
+fn uplinks(survey: &Survey, node_ips: &[IpAddr]) -> BTreeSet<String> {
+    let of_node = survey.addresses.iter().filter(|own| node_ips.contains(&own.network.addr())).map(|own| own.link);
+    let links = survey.default_routes.iter().map(|route| route.link).chain(of_node);
+    links.filter_map(|link| nix::net::if_::if_indextoname(link).ok()?.into_string().ok()).collect()
 }
 
 fn added_cluster_ips(service: &Service, config: &Config) -> Vec<IpAddr> {

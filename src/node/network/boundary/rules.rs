@@ -45,6 +45,8 @@ pub struct Facts {
     pub added_cluster_ips: BTreeSet<IpAddr>,
     /// Another cluster on this machine may use VXLAN while this one has a single node.
     pub has_tunnel: bool,
+    /// The links to the machine's own network. Such a bridge or VPN carries strangers, not guests of this machine.
+    pub uplinks: BTreeSet<String>,
     /// Somebody else wants this machine to forward between its networks.
     pub is_router: bool,
 }
@@ -137,20 +139,26 @@ impl Boundary {
             return rules;
         }
 
-        let vpn = || set(VPN_KINDS.map(text));
         rules.extend([
             accept([is_connection(&["established", "related"])]),
             accept([has_status("dnat")]),
             accept([is(meta(MetaKey::Iifname), self.inner_links())]),
             // `arriving` has judged what goes to a pod, of this cluster or of another one on the machine.
             accept([is(meta(MetaKey::Oifname), text("skiff*"))]),
-            // Docker, libvirt and VPNs may start later, and then find forwarding on without leaving a trace.
-            accept([is(meta(MetaKey::Iifkind), text("bridge"))]),
             accept([is(meta(MetaKey::Oifname), text("virbr*"))]),
-            accept([is(meta(MetaKey::Iifkind), vpn())]),
-            accept([is(meta(MetaKey::Oifkind), vpn())]),
         ]);
         rules.extend(self.admitted());
+
+        let from_bridge = || is(meta(MetaKey::Iifkind), text("bridge"));
+        for uplink in &self.facts.uplinks {
+            let from_uplink = || is(meta(MetaKey::Iifname), text(uplink.clone()));
+            // With br_netfilter, the frames between the ports of a bridge pass this chain too.
+            rules.push(accept([from_uplink(), from_bridge(), is(meta(MetaKey::Oifname), text(uplink.clone()))]));
+            rules.push(refuse([from_uplink()]));
+        }
+        // Docker, libvirt and VPNs may start later, and then find forwarding on without leaving a trace.
+        rules.push(accept([from_bridge()]));
+        rules.push(accept([is(meta(MetaKey::Iifkind), set(VPN_KINDS.map(text)))]));
         rules.push(refuse([]));
         rules
     }
@@ -186,7 +194,8 @@ impl Rules for Boundary {
     }
 
     fn difference<'a>(&'a self, old: &'a Self) -> Transaction<'a> {
-        if (self.facts.has_tunnel, self.facts.is_router) != (old.facts.has_tunnel, old.facts.is_router) {
+        let (new, former) = (&self.facts, &old.facts);
+        if (new.has_tunnel, new.is_router, &new.uplinks) != (former.has_tunnel, former.is_router, &former.uplinks) {
             return self.replacement();
         }
         let mut to = Transaction::new(self.family.of_tables(), &self.config.names.boundary_table);

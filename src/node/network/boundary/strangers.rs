@@ -35,16 +35,18 @@ struct Surroundings {
     /// This machine, other nodes and the admitted networks.
     trusted: Vec<IpNet>,
     own: BTreeSet<IpAddr>,
-    /// The networks of bridges and VPNs, for which a node always forwards.
+    /// The networks of bridges and VPNs, from which a node always forwards.
     guests: Vec<IpNet>,
 }
 
 /// The kernel remembers a connection for about two minutes after its end. Blocks.
-pub fn find(network: &NetworkConfig, admitted: &[IpNet]) -> Result<Strangers, ListError> {
+pub fn find(network: &NetworkConfig, node_ips: &[IpAddr], admitted: &[IpNet]) -> Result<Strangers, ListError> {
     let (own, routes) = netlink::here(|links| async move { Ok((links.addresses().await?, links.routes().await?)) })?;
     let own: BTreeSet<IpAddr> = own.iter().map(|own| own.ip).collect();
     let nodes = routes.iter().filter(|known| known.is_ours).filter_map(|known| known.route.via);
-    let guests = Survey::take_blocking()?.addresses.into_iter().filter(is_for_guests);
+    let survey = Survey::take_blocking()?;
+    let uplinks = super::uplinks(&survey, node_ips);
+    let guests = survey.addresses.iter().filter(|own| is_for_guests(own) && !uplinks.contains(&own.interface));
     let surroundings = Surroundings {
         cluster: [&network.cluster_cidrs[..], &network.service_cidrs].concat(),
         trusted: own.iter().copied().chain(nodes).map(IpNet::from).chain(admitted.iter().copied()).collect(),
@@ -68,14 +70,14 @@ impl Surroundings {
         let is_in = |networks: &[IpNet], ip: IpAddr| networks.iter().any(|network| network.contains(&ip));
         let mut strangers = Strangers::default();
         for &Connection { client, destination, server } in connections {
-            if is_in(&self.cluster, client) || is_in(&self.trusted, client) {
+            if client.is_loopback() || is_in(&self.cluster, client) || is_in(&self.trusted, client) {
                 continue;
             }
 
             let is_published = server != destination || self.own.contains(&destination);
             if is_in(&self.cluster, destination) {
                 strangers.visitors.insert(client);
-            } else if !is_published && !is_in(&self.guests, client) && !is_in(&self.guests, destination) {
+            } else if !is_published && !is_in(&self.guests, client) {
                 strangers.routed.insert(client);
             }
         }
@@ -105,6 +107,7 @@ mod tests {
             ["192.168.1.5", "192.168.1.1", "192.168.1.1"],
             ["192.168.9.6", "10.42.0.5", "10.42.0.5"],
             ["172.17.0.3", "192.168.2.7", "192.168.2.7"],
+            ["127.0.0.1", "127.0.0.1", "127.0.0.1"],
             ["10.42.1.7", "192.168.2.7", "192.168.2.7"],
         ];
         let connections = connections.map(|ips| ips.map(ip)).map(|[client, destination, server]| Connection {

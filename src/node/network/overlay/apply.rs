@@ -110,6 +110,20 @@ impl Kernel {
         with_netlink(move |links| async move { self.apply_with(&links, plan, tunnel).await }).await
     }
 
+    /// Removes the links of `vxlan`, and the routes of `host-gw` unless WireGuard has replaced them.
+    pub async fn remove_unencrypted(&self, tunnel: Tunnel<'_>) -> Result<(), ApplyError> {
+        with_netlink(move |links| async move {
+            if links.index(&self.names.wireguard).await?.is_none() {
+                self.route(&links, None, &Plan::default(), tunnel.cidrs).await?;
+            }
+            for name in &self.names.vxlan {
+                links.remove(name).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
     async fn apply_with(&self, links: &Links, plan: &Plan, tunnel: Tunnel<'_>) -> Result<Vec<Problem>, ApplyError> {
         let name = match self.backend {
             Backend::Vxlan => Some(&self.names.vxlan[usize::from(tunnel.machine.is_ipv6())]),

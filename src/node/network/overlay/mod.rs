@@ -294,7 +294,14 @@ impl Overlay {
             needs_private_addresses: self.config.needs_private_addresses,
         };
         let tunnel = Tunnel { cidrs: &own.pod_cidrs, mtu, machine: main, now_secs: self.cache.now().as_secs() };
-        let identity = self.kernel.identity(tunnel).await?;
+        let identity = match self.kernel.identity(tunnel).await {
+            Ok(identity) => identity,
+            // On a kernel without WireGuard, a former backend would go on sending without encryption.
+            Err(error) => {
+                self.kernel.remove_unencrypted(tunnel).await?;
+                return Err(error.into());
+            }
+        };
         let peers: Vec<&Peer> = self.peers.values().filter(|peer| !self.absent.contains(&peer.name)).collect();
         let plan = plan::plan(&own, peers.iter().copied());
         problems.extend(plan.problems.iter().cloned());
