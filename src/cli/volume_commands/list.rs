@@ -34,6 +34,7 @@ To get its data back in place of the claim's present data:
      If that other node is gone, add --from-backup.
   3. Find the volume's directory DIR with: skiff volume list -o json
   4. On the node: mv DIR DIR.replaced && mv PATH.saved DIR
+     If they are symbolic links, use what `realpath` prints for each.
 ";
 
 /// A directory that belongs to no volume.

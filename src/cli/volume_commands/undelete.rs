@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::StreamExt;
 
-use super::api::Api;
+use super::api::{Api, Detail};
 use super::inventory::PARALLEL_NODES_MAX;
 use skiff_admin::output::print;
 use skiff_config::volume::{Named, UndeleteFlags};
@@ -19,11 +19,22 @@ pub async fn run(flags: UndeleteFlags) -> Result<()> {
     let (node, deleted) = find(&api, &claim, flags.volume.as_ref().map(|name| name.0.as_str())).await?;
 
     let present = api.client.find(&PERSISTENT_VOLUME_CLAIM, &claim.namespace, &claim.name).await?;
+    // An interrupted command or a restored snapshot has left a claim for this very volume.
     ensure!(
-        present.is_none(),
+        present.as_ref().is_none_or(|claim| claim.tree().text("spec.volumeName") == deleted.directory.volume),
         "there is a new claim {claim}. Stop its pods, delete it, and repeat this command with --volume {}",
         deleted.directory.volume
     );
+    let volume = api.client.find(&PERSISTENT_VOLUME, "", &deleted.directory.volume).await?;
+    let is_released = volume.is_some_and(|volume| present.is_none() && volume.tree().has("spec.claimRef.uid"));
+    ensure!(!is_released, "wait until the PersistentVolume {} is gone", deleted.directory.volume);
+    let path = deleted.former_path();
+    let states = api.inspect(&node, &[path.to_owned()], Detail::Existence).await?;
+    ensure!(
+        states.iter().all(|state| !state.exists),
+        "cannot bring back {claim}: another directory is at {node}:{path}"
+    );
+
     match api.client.find(&NAMESPACE, "", &claim.namespace).await? {
         Some(namespace) => {
             ensure!(!namespace.meta().is_deleting(), "wait until the namespace {} is gone", claim.namespace)
@@ -31,14 +42,16 @@ pub async fn run(flags: UndeleteFlags) -> Result<()> {
         None => drop(api.client.create(&NAMESPACE, json!({"metadata": {"name": claim.namespace}})).await?),
     }
 
-    // First, so that no object ever names a directory that the node has refused.
+    // The node forgets the deleted volume at the rename, so that comes last, and the command can be repeated until then.
+    create(&api, &claim, deleted.volume.clone()).await.with_context(|| format!("cannot create {claim}"))?;
     let request = Request::about(&deleted.directory.path, Action::Undelete);
     api.ask::<()>(&node, mirror::PATH, &request)
         .await
         .with_context(|| format!("cannot bring back {claim} on {node}"))?;
 
-    let created = create(&api, &claim, deleted.volume).await;
-    created.with_context(|| format!("the data is back on {node}, where `skiff volume list` shows its directory"))?;
+    if present.is_none() {
+        eprintln!("apply your manifests again: the labels and annotations of the claim and its namespace are not kept");
+    }
     print(format!("{claim} is back on {node}\n"))
 }
 
@@ -92,10 +105,12 @@ async fn create(api: &Api, claim: &Named, volume: Tree) -> Result<()> {
             "resources": {"requests": spec["capacity"]},
         },
     });
-    api.client.create(&PERSISTENT_VOLUME, volume).await?;
-    match api.client.create(&PERSISTENT_VOLUME_CLAIM, object).await {
-        // A controller was faster. Its claim binds the volume, which is reserved for that name.
-        Err(status) if status.is(Reason::AlreadyExists) => Ok(()),
-        created => Ok(created.map(drop)?),
+    for (kind, object) in [(&PERSISTENT_VOLUME, volume), (&PERSISTENT_VOLUME_CLAIM, object)] {
+        match api.client.create(kind, object).await {
+            // An earlier attempt or a controller was faster. Its claim binds the volume, which is reserved for that name.
+            Err(status) if status.is(Reason::AlreadyExists) => (),
+            created => drop(created?),
+        }
     }
+    Ok(())
 }

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use skiff_client::volumes::local::BASE_END;
+use skiff_object::TreePath;
 
 pub const PATH: &str = "/volumeMirror";
 /// Takes an [`Inspect`] and answers with one [`DirectoryState`] for each path.
@@ -80,6 +81,14 @@ pub enum Action {
     ListDeleted,
     /// Gives the directory of a [`DeletedVolume`] its former name, and keeps it for good.
     Undelete,
+}
+
+impl DeletedVolume {
+    /// The path that its PersistentVolume had.
+    pub fn former_path(&self) -> &str {
+        let paths = ["spec.local.path", "spec.hostPath.path"].map(|field| self.volume.text(field));
+        paths.into_iter().find(|path| !path.is_empty()).unwrap_or_default()
+    }
 }
 
 /// A volume whose claim was deleted, and whose data its node still has.

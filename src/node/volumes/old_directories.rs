@@ -22,7 +22,7 @@ use crate::disk::{Disk, Size, size_of};
 use crate::operations::NOT_ERASED;
 use crate::quota::Projects;
 use crate::volume_dir::{VolumeDir, id_of, if_exists};
-use crate::{blocking, mounts, operations, provision, quota};
+use crate::{blocking, closed, mounts, operations, provision, quota};
 use skiff_base::beneath::Dir;
 use skiff_base::room::{self, Kind};
 use skiff_volume_api::mirror::{OldDirectory, Replacement};
@@ -83,6 +83,7 @@ impl Record {
     /// Whether its path still leads to the directory that was retired. An error says no, which erases nothing.
     fn is_present(&self) -> bool {
         identity_at(self.path()).is_ok_and(|found| found == Some(self.identity))
+            && closed::renamed::is_renamed(self.path()).is_ok_and(|is_renamed| !is_renamed)
     }
 }
 

@@ -135,7 +135,7 @@ async fn rotate(flags: RotateTokenFlags) -> Result<()> {
          replace it there. Agents that have joined stay."
     );
     eprintln!(
-        "older snapshots need the old token to restore on a new machine: keep it as long as you keep them, and run \
+        "older snapshots need the old token: keep it as long as you keep them, and run \
          `skiff snapshot save` now. The next backup of each volume is a whole one, under a new key."
     );
     Ok(())

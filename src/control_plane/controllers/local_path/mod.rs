@@ -13,6 +13,7 @@ mod pattern;
 pub mod placement;
 pub(crate) mod reclaim;
 mod restore;
+mod revival;
 mod snapshot;
 mod snapshotter;
 pub(crate) mod sources;
@@ -132,7 +133,11 @@ pub fn start(
         usual,
         restore_events: Mutex::default(),
     });
-    for (name, errand) in [("local-path orphans", Errand::ReportOrphans), ("local-path access", Errand::CloseVolumes)] {
+    for (name, errand) in [
+        ("local-path orphans", Errand::ReportOrphans),
+        ("local-path access", Errand::CloseVolumes),
+        ("local-path revival", Errand::ReviveVolumes),
+    ] {
         let visitor = provisioner.clone();
         scope.supervise(name, move || visitor.clone().visit_nodes(errand));
     }

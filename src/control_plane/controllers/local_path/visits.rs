@@ -21,6 +21,7 @@ const DELAY: Duration = Duration::from_secs(5);
 pub enum Errand {
     ReportOrphans,
     CloseVolumes,
+    ReviveVolumes,
 }
 
 impl Errand {
@@ -28,7 +29,7 @@ impl Errand {
         match self {
             Self::ReportOrphans => Backoff::new(DELAY, PERIOD),
             // A node of the previous release refuses, and may stay ready through its upgrade.
-            Self::CloseVolumes => Backoff::new(DELAY, Duration::from_secs(30)),
+            Self::CloseVolumes | Self::ReviveVolumes => Backoff::new(DELAY, Duration::from_secs(30)),
         }
     }
 }
@@ -50,6 +51,7 @@ impl Provisioner {
                 let result = match errand {
                     Errand::ReportOrphans => self.report_orphans(&node).await,
                     Errand::CloseVolumes => self.close_volumes(node.name()).await,
+                    Errand::ReviveVolumes => self.revive_volumes(node.name()).await,
                 };
                 let mut pause = PERIOD;
                 if let Err(Failure::Error(why)) = result {

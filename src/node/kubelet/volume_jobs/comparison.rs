@@ -92,7 +92,7 @@ impl Comparison {
                 Difference::Older => "older",
                 Difference::Rewritten => "written later",
             };
-            format!("{count} {state} (/{})", abbreviate(&first.to_string_lossy(), PATH_BYTES_MAX))
+            format!("{count} {state} (/{})", abbreviate(&first.to_string_lossy(), PATH_BYTES_MAX).escape_debug())
         };
         let mut parts: Vec<String> = self.differences.iter().map(describe).collect();
 

@@ -4,6 +4,7 @@
 //! A parent that holds nothing but volumes is closed. Any other parent gets the closed subdirectory [`PRIVATE`] for the
 //! volumes, and a link to each in its place, so that the paths in objects and snapshots stay valid.
 
+pub(crate) mod renamed;
 pub(crate) mod sweep;
 #[cfg(test)]
 mod tests;
@@ -144,10 +145,7 @@ fn close(dir: &Dir) -> io::Result<bool> {
         match dir.as_file().set_permissions(Permissions::from_mode(meta.mode() & !OF_OTHERS)) {
             // FAT and some shares refuse modes, or ignore them. A read-only file system gets its own message.
             Err(error)
-                if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) =>
-            {
-                ()
-            }
+                if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {}
             changed => changed?,
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::renamed::{self, Renamed};
 use super::{TEMPORARY, hide, is_closed, is_link, is_volume, prepare, private_in, update_link};
 use crate::context::Context;
 use crate::path_records::PathRecords;
@@ -108,7 +109,12 @@ pub(super) fn to_settle(path: &Path) -> io::Result<Vec<OsString>> {
     let hidden = BTreeSet::from_iter(private.entries()?.into_iter().filter(|(_, kind)| kind.is_dir()).map(|it| it.0));
     let linked = entries.into_iter().map(|it| it.0).filter(|name| is_link(&parent.handle().join(name))).collect();
     let is_temporary = |name: &OsStr| TEMPORARY.iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
-    names.extend(hidden.difference(&linked).filter(|name| !is_temporary(name)).cloned());
+    let mut renamed = renamed::all(&parent)?;
+    let is_renamed = |name: &OsStr| renamed.iter().any(|link| link.former == name);
+    names.extend(hidden.difference(&linked).filter(|name| !is_temporary(name) && !is_renamed(name)).cloned());
+    // A directory that takes the name of another one comes after that one.
+    renamed.sort_by_key(|link| hidden.contains(&link.name));
+    names.extend(renamed.into_iter().map(|link| link.name));
     names.extend(linked.difference(&hidden).cloned());
     Ok(names)
 }
@@ -118,6 +124,8 @@ pub(super) fn settle(parent: &Dir, name: &OsStr) -> io::Result<()> {
     let meta = if_exists(std::fs::symlink_metadata(parent.at(name)?))?;
     if meta.is_some_and(|meta| meta.is_dir()) {
         hide(parent, &private, name)
+    } else if let Some(former) = renamed::former_name(parent, name) {
+        renamed::follow(parent, &private, &Renamed { former, name: name.to_owned() })
     } else {
         update_link(parent, &private, name)
     }

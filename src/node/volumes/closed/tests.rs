@@ -98,3 +98,18 @@ fn no_volume_goes_where_a_link_in_place_of_the_closed_directory_leads() {
     symlink("photos", disk.at(PRIVATE)).unwrap();
     assert!(prepare(&Dir::open(&disk.at(".")).unwrap(), None).is_err());
 }
+
+#[test]
+fn a_directory_follows_a_link_that_root_has_renamed() {
+    let disk = Disk::with(&["photos", "pvc-1_a_old", "pvc-2_a_new"]);
+    disk.sweep("pvc-");
+    for (from, to) in [("pvc-2_a_new", "replaced"), ("pvc-1_a_old", "pvc-2_a_new")] {
+        fs::rename(disk.at(from), disk.at(to)).unwrap();
+    }
+    assert!(renamed::is_renamed(&disk.at("pvc-1_a_old")).unwrap());
+
+    disk.sweep("pvc-");
+    let content = |name: &str| fs::read_to_string(disk.at(name).join("file")).unwrap();
+    assert_eq!([content("pvc-2_a_new"), content("replaced")], ["pvc-1_a_old", "pvc-2_a_new"]);
+    assert!(is_link(&disk.at("pvc-2_a_new")) && !disk.at("pvc-1_a_old").exists());
+}
