@@ -45,6 +45,9 @@ pub struct AuthenticationFlags {
     /// Accepted audiences of service account tokens [default: the issuers]
     #[arg(long, value_name = "NAME", env = "SKIFF_API_AUDIENCES", value_delimiter = ',')]
     pub api_audiences: Vec<String>,
+    /// Let the tokens that pods get by default last for a year, for clients that do not reload them [default: true]
+    #[arg(long, value_name = "BOOL", env = "SKIFF_SERVICE_ACCOUNT_EXTEND_TOKEN_EXPIRATION")]
+    pub service_account_extend_token_expiration: Option<bool>,
     /// URL of the OpenID Connect issuer
     #[arg(long, value_name = "URL", env = "SKIFF_OIDC_ISSUER_URL")]
     pub oidc_issuer_url: Option<String>,
@@ -92,6 +95,7 @@ pub struct TokenConfig {
     /// At least one. The first issues tokens, all are accepted.
     pub issuers: Vec<String>,
     pub audiences: Vec<String>,
+    pub is_extended: bool,
     pub static_tokens: StaticTokens,
 }
 
@@ -169,7 +173,8 @@ pub fn read(
     warnings.extend(authentication.config.warnings.iter().map(|warning| format!("--authentication-config: {warning}")));
 
     let static_tokens = flags.token_auth_file.as_deref().map(static_tokens).transpose()?.unwrap_or_default();
-    Ok((TokenConfig { issuers, audiences, static_tokens }, authentication))
+    let is_extended = flags.service_account_extend_token_expiration.unwrap_or(true);
+    Ok((TokenConfig { issuers, audiences, is_extended, static_tokens }, authentication))
 }
 
 fn static_tokens(path: &Path) -> Result<StaticTokens> {

@@ -93,8 +93,15 @@ impl Files {
                 problems.push(entry.unknown(known.iter().copied()));
                 let value = scalar(&entry.node).unwrap_or_default();
                 let meant = entry.resembles(known.iter().copied()).filter(|it| protections::is_asked_by(it, &value));
-                if let Some(meant) = meant {
-                    let why = format!("the key '{written}' is unknown: write '{meant}', or remove it");
+                let why = match meant {
+                    _ if protections::FOREIGN_KEYS.contains(&written) => Some(protections::refusal(
+                        &format!("the key '{written}'"),
+                        "neither k3s nor skiff has that key",
+                    )),
+                    Some(meant) => Some(format!("the key '{written}' is unknown: write '{meant}', or remove it")),
+                    None => None,
+                };
+                if let Some(why) = why {
                     self.mistyped_protection = Some(format!("{}: {}", path.display(), Problem::new(entry.line, why)));
                 }
             }

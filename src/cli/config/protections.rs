@@ -11,12 +11,14 @@ const FLAGS: &[&str] = &[
     "authentication-",
     "authorization-",
     "bind-address",
+    "default-runtime",
     "disable",
     "enable-admission-plugins",
     "encryption-",
     "etcd-s3",
     "flannel-iface",
     "kube-apiserver-arg",
+    "kube-controller-",
     "kube-proxy-arg",
     "kubelet-arg",
     "kubelet-config",
@@ -24,6 +26,7 @@ const FLAGS: &[&str] = &[
     "nodeport-addresses",
     "oidc-",
     "pod-max-pids",
+    "private-registry",
     "protect-kernel-defaults",
     "s3",
     "seccomp-default",
@@ -33,6 +36,10 @@ const FLAGS: &[&str] = &[
     "volume-backups",
     "vpn-auth",
 ];
+
+/// Keys that RKE2 or a component has for a protection, and that users therefore write into the file of k3s.
+pub const FOREIGN_KEYS: [&str; 4] =
+    ["pod-security-admission-config-file", "profile", "tls-cipher-suites", "tls-min-version"];
 
 /// The suites of TLS 1.2 that skiff offers, as Go begins their names.
 const CIPHER_SUITES: [&str; 6] = [
@@ -46,8 +53,7 @@ const CIPHER_SUITES: [&str; 6] = [
 
 pub const FIXED_CIPHERS: &str = "skiff offers all six ECDHE suites with AES-GCM or ChaCha20-Poly1305";
 pub const FIXED_VERSIONS: &str = "skiff also accepts TLS 1.2";
-pub const KUBELET_ADDRESS: &str =
-    "only a server's kubelet follows --bind-address, so restrict --kubelet-port with a firewall";
+pub const KUBELET_ADDRESS: &str = "the kubelet listens on all addresses, unless a server has --bind-address, so restrict --kubelet-port with a firewall";
 
 /// Returns whether `flag` with `value` asks for a protection.
 pub fn is_asked_by(flag: &str, value: &str) -> bool {
@@ -74,9 +80,12 @@ pub fn unmet_by_kubelet(field: &str, value: &Value) -> Option<&'static str> {
         "enableDebuggingHandlers" | "enableServer" => {
             (*value == false, "the kubelet serves logs and exec, so restrict them with RBAC")
         }
-        "imagePullCredentialsVerificationPolicy" => {
-            (*value == "AlwaysVerify", "enable the admission plugin AlwaysPullImages")
-        }
+        "enableSystemLogHandler" => (*value == false, "the kubelet serves /logs, so restrict nodes/log with RBAC"),
+        gate if gate.starts_with("featureGates.") => (*value == false, "skiff cannot turn a feature off"),
+        "imagePullCredentialsVerificationPolicy" => (
+            *value == "AlwaysVerify" || *value == "NeverVerifyAllowlistedImages",
+            "enable the admission plugin AlwaysPullImages",
+        ),
         "podsPerCore" => (value.as_u64().is_some_and(|pods| pods > 0), "set maxPods"),
         "tlsCipherSuites" => (value.get(0).is_some() && !allows_own_ciphers(&value.to_string()), FIXED_CIPHERS),
         "tlsMinVersion" => (*value == "VersionTLS13", FIXED_VERSIONS),

@@ -14,7 +14,7 @@ use skiff_base::fs::write_atomic;
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
 
-const K3S_DIR: &str = "/etc/rancher/k3s";
+pub(crate) const K3S_DIR: &str = "/etc/rancher/k3s";
 /// `INSTALL_K3S_KEY` stands for `SKIFF_INSTALL_KEY`.
 const OF_INSTALLER: [&str; 7] =
     ["EXEC", "BIN_DIR", "SYSTEMD_DIR", "SKIP_START", "SKIP_ENABLE", "SKIP_DOWNLOAD", "SYMLINK"];

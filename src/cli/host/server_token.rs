@@ -7,12 +7,13 @@ use anyhow::{Context, Result};
 
 use super::environment::EnvironmentFile;
 use super::init::InitSystem;
+use super::k3s::K3S_DIR;
 use super::layout::Layout;
 use super::service::{Role, Service};
 use skiff_base::fs::write_atomic;
 use skiff_base::text;
 use skiff_config::host::Locations;
-use skiff_config::{CONFIG_FILE, file};
+use skiff_config::{CONFIG_FILE, file, secrets};
 
 const VARIABLE: &str = "SKIFF_TOKEN";
 /// A file elsewhere may be on a share or a stick from which other machines still have to join.
@@ -43,21 +44,31 @@ pub fn forget(token: &str) -> Result<Vec<PathBuf>> {
         // A server may read the same files, and has the token anyway.
         if servers.is_empty() {
             kept.extend(forget_in_files(agent.locations()?, token)?);
+
+            // The installer may have copied these. They stay as they are, for a way back to k3s.
+            for path in config_files(&Path::new(K3S_DIR).join("config.yaml"))? {
+                kept.extend(rewrite(&path, token, |_| None)?);
+            }
         }
     }
+    secrets::close_to_others(&kept);
     Ok(kept)
 }
 
 fn forget_in_files(locations: Locations, token: &str) -> Result<Vec<PathBuf>> {
     let config_file = locations.config_file.unwrap_or_else(|| CONFIG_FILE.into());
     let mut kept = Vec::new();
-    for path in file::drop_ins(&config_file)?.into_iter().chain([config_file]) {
+    for path in config_files(&config_file)? {
         kept.extend(rewrite(&path, token, |text| file::without_secret(text, token))?);
     }
     if let Some(path) = locations.token_file {
         kept.extend(rewrite(&path, token, |_| Some(String::new()))?);
     }
     Ok(kept)
+}
+
+fn config_files(main: &Path) -> Result<Vec<PathBuf>> {
+    Ok([file::drop_ins(main)?, vec![main.to_owned()]].concat())
 }
 
 /// Returns the path if the file still has the token.

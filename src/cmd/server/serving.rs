@@ -250,6 +250,7 @@ fn api(
             advertise_address: config.advertise_address,
             port: config.port,
             issuer: config.tokens.issuers[0].clone(),
+            extends_tokens: config.tokens.is_extended,
             limits: config.limits,
             admission: config.admission.clone().with_cluster_dns(cluster_dns(config)),
         },

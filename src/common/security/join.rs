@@ -106,6 +106,10 @@ impl JoinToken {
     pub fn check_strength(&self) -> Result<(), &'static str> {
         let is_number = self.secret.bytes().all(|byte| byte.is_ascii_digit());
         let is_short = self.secret.chars().count() < if is_number { 16 } else { 8 };
+        let word = self.secret.trim_end_matches(|c: char| !c.is_alphabetic()).to_lowercase();
+        if ["changeme", "kubernetes", "mysecret", "password", "secret", "supersecret"].contains(&word.as_str()) {
+            return Err("it is a common word, and so too easy to guess. `skiff token generate` prints a good one");
+        }
         if is_short || self.secret.chars().collect::<BTreeSet<_>>().len() < 5 {
             return Err(
                 "it is too easy to guess: use at least 8 characters of which 5 differ, or 16 if all are digits. \

@@ -16,6 +16,8 @@ pub struct Settings {
     pub port: u16,
     /// The `iss` of service account tokens.
     pub issuer: String,
+    /// The tokens that pods get by default last for a year.
+    pub extends_tokens: bool,
     pub limits: Limits,
     pub admission: super::admission::Config,
 }

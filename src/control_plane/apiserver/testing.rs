@@ -95,6 +95,7 @@ async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str, admissi
             advertise_address: "192.0.2.1".parse().unwrap(),
             port: 6443,
             issuer,
+            extends_tokens: true,
             limits: Default::default(),
             admission,
         },

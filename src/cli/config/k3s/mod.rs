@@ -80,6 +80,10 @@ fn apply(rule: Rule, name: &str, value: &str, command: &clap::Command) -> Result
 }
 
 fn argument(name: &str, prefixes: &[&str], argument: &str, command: &clap::Command) -> Result<Translation> {
+    // Servers and agents may share a file.
+    if command.get_name() == "agent" && !["kubelet-arg", "kube-proxy-arg"].contains(&name) {
+        return Ok(Translation::Nothing);
+    }
     let argument = argument.trim().trim_start_matches('-');
     let (key, value) = argument.split_once(['=', ' ']).unwrap_or((argument, "true"));
     // Users of k3s pass the kubelet an unspecified address to have it detected.
@@ -109,7 +113,10 @@ fn argument(name: &str, prefixes: &[&str], argument: &str, command: &clap::Comma
 fn is_harmless(name: &str, key: &str, value: &str) -> bool {
     match key {
         // To turn a feature or an API off is a common way to avoid a vulnerability.
-        "feature-gates" | "runtime-config" => !value.contains("=false"),
+        "feature-gates" | "runtime-config" => {
+            let mut states = value.split(',').filter_map(|pair| pair.split_once('=')).map(|(_, state)| state.trim());
+            states.all(|state| boolean(key, state).is_ok_and(|is_on| is_on))
+        }
         _ => {
             HARMLESS.iter().any(|(of, starts)| [name, ANY].contains(of) && starts.iter().any(|it| key.starts_with(it)))
         }

@@ -82,13 +82,13 @@ pub static SWITCHES: &[(&str, Rule)] = &[
 pub static OPTIONS: &[(&str, Rule)] = &[
     ("advertise-port", ONE_PORT),
     ("airgap-extra-registry", Ignored("use --system-default-registry")),
-    ("apiserver-bind-address", ONE_PORT),
+    ("apiserver-bind-address", RefusedUnless(is_everywhere, "use --bind-address")),
     ("apiserver-port", ONE_PORT),
     ("bind-address", RefusedUnless(is_everywhere, KUBELET_ADDRESS)),
     ("cluster-reset-restore-path", Renamed("from")),
     ("cluster-secret", Renamed("token")),
     ("egress-selector-mode", Ignored("agents always open a tunnel to the servers; remove it")),
-    ("etcd-arg", Ignored("the embedded datastore is not etcd; use --datastore-endpoint for an etcd of your own")),
+    ("etcd-arg", Arguments(&[])),
     ("etcd-s3-access-key", Renamed("s3-access-key")),
     ("etcd-s3-bucket", Renamed("s3-bucket")),
     ("etcd-s3-bucket-lookup-type", Renamed("s3-bucket-lookup-type")),
@@ -195,6 +195,10 @@ const NFTABLES: Rule = Ignored("the service proxy always uses nftables");
 
 /// Arguments of components that are no flags of skiff: flag of k3s, start of `NAME=VALUE`, rule. The first match applies.
 pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
+    ("etcd-arg", "cipher-suites=", RefusedUnless(allows_own_ciphers, FIXED_CIPHERS)),
+    ("etcd-arg", "tls-min-version=TLS1.2", Implied),
+    ("etcd-arg", "tls-min-version=", Refused(FIXED_VERSIONS)),
+    ("etcd-arg", "", Ignored("the embedded datastore is not etcd; use --datastore-endpoint for an etcd of your own")),
     (ANY, "leader-elect", Implied),
     (ANY, "logging-format=", Renamed("log-format")),
     (ANY, "profiling=false", Implied),
@@ -213,6 +217,7 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     ("kubelet-arg", "address=", RefusedUnless(is_everywhere, KUBELET_ADDRESS)),
     ("kubelet-arg", "config=", Renamed("kubelet-config")),
     ("kubelet-arg", "config-dir=", Renamed("kubelet-config-dir")),
+    ("kubelet-arg", "enable-debugging-handlers=true", Implied),
     ("kubelet-arg", "fail-swap-on=false", Implied),
     ("kubelet-arg", "hostname-override=", Renamed("node-name")),
     ("kubelet-arg", "node-labels=", Renamed("node-label")),

@@ -119,6 +119,11 @@ fn a_protection_without_an_effect_stops_the_start() {
             "no equivalent of --kube-apiserver-arg allow-privileged",
         ),
         ("server", "kube-apiserver-arg: [runtime-config=batch/v1=false]", "no equivalent"),
+        ("server", "kube-apiserver-arg: ['feature-gates=A=true,B=0']", "no equivalent"),
+        ("server", "apiserver-bind-address: 127.0.0.1", "use --bind-address"),
+        ("server", "etcd-arg: [tls-min-version=TLS1.3]", "also accepts TLS 1.2"),
+        ("server", "profile: cis", "the key 'profile' asks for a protection"),
+        ("server", "private-registries: /etc/mine.yaml", "write 'private-registry'"),
         ("agent", "kubelet-arg: [tls-cipher-suites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384]", "all six"),
         ("agent", "bind-address: 192.0.2.1", "the kubelet listens on all addresses"),
         ("agent", &format!("kubelet-config: {}", kubelet.display()), "tlsMinVersion asks for a protection"),
@@ -129,6 +134,7 @@ fn a_protection_without_an_effect_stops_the_start() {
     for setting in [
         "bind-address: 0.0.0.0",
         "secret-encryption: false",
+        "kube-apiserver-arg: [audit-log-path=/var/log/audit]",
         "flannel-backend-type: vxlan",
         "kubelet-arg: [streaming-connection-idle-timeout=5m, feature-gates=A=true]",
     ] {

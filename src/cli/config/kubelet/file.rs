@@ -1,4 +1,4 @@
-//! Translates a KubeletConfiguration and its drop-ins into flags. A field that has none is named in a warning.
+//! Translates a KubeletConfiguration and its drop-ins into flags. A harmless field that has none is named in a warning.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use clap::Command;
 use serde_json::{Map, Value, json};
 
+use super::harmless::is_harmless;
 use crate::file::{Settings, read_limited};
 use crate::merge::{boolean, find_flag};
 use crate::protections;
@@ -244,6 +245,9 @@ impl Reader<'_> {
             value if field == MERGES_DEFAULTS => drop(self.fields.insert(field, value)),
             Value::Null => self.fields.retain(|known, _| !known.starts_with(&format!("{field}."))),
             _ if is_implied => (),
+            _ if !is_harmless(&field) => {
+                bail!("skiff has no setting {field}, which may restrict or protect something: correct or remove it")
+            }
             _ => self.warnings.push(format!("ignoring {field} in {}: skiff has no such setting", self.path.display())),
         }
         Ok(())

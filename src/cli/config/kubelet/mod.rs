@@ -3,6 +3,7 @@
 mod devices;
 mod eviction;
 pub mod file;
+mod harmless;
 mod shutdown;
 #[cfg(test)]
 mod tests;

@@ -44,7 +44,7 @@ pub async fn request(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer,
     let asked = request.int("spec.expirationSeconds").unwrap_or(DEFAULT_SECS);
     let is_own = |audience: &Tree| api.authn.audiences().iter().any(|own| audience == own);
     let own_audience = request.items("spec.audiences").iter().all(is_own);
-    let lives = if asked == REPLACED_SECS && bound.pod.is_some() && own_audience {
+    let lives = if api.settings.extends_tokens && asked == REPLACED_SECS && bound.pod.is_some() && own_audience {
         bound.warnafter = Some(now.as_secs() + asked);
         YEAR_SECS
     } else {
