@@ -25,7 +25,7 @@ gone namespace shop
 is "after two deletions" '.*choose with --volume.*' "$(volume undelete shop/data)"
 
 lab stop $L 1; lab start $L 1; within 60 'volume list | grep undelete' || broken "no restart"
-is "the command" 'shop/data is back on n1' "$(volume undelete shop/data --volume $first)"
+is "the command" 'apply your manifests again.*shop/data is back on n1' "$(volume undelete shop/data --volume $first)"
 within 20 k -n shop get sa default
 apply -n shop <<<"{apiVersion: v1, kind: Pod, metadata: {name: reader}, spec: {terminationGracePeriodSeconds: 0,
   volumes: [{name: v, persistentVolumeClaim: {claimName: data}}],
