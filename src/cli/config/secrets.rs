@@ -33,7 +33,9 @@ fn secret_flags(cli: &clap::Command) -> Vec<&Arg> {
 pub(crate) fn files(config: &Path, named: &[&Option<PathBuf>]) -> Result<Vec<PathBuf>> {
     let cli = Cli::command();
     let flags = secret_flags(&cli);
-    let origins = file::Files::read(&cli, config, false)?.origins.into_iter();
+    // A pipe has been read already, and would wait for another writer.
+    let is_stream = config.exists() && !config.is_file();
+    let origins = if is_stream { Vec::new() } else { file::Files::read(&cli, config, false)?.origins }.into_iter();
     let secret =
         origins.filter(|origin| flags.iter().any(|flag| value_in(&format!("--{}", origin.flag), flag).is_some()));
     Ok(secret.map(|origin| origin.file).chain(named.iter().copied().flatten().cloned()).collect())
