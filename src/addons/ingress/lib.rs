@@ -7,6 +7,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
 
 mod auth;
+mod ciphers;
 mod closed;
 pub mod controller;
 mod expression;

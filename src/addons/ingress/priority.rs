@@ -64,7 +64,8 @@ impl PriorityGuard {
     }
 
     fn rule_against(&self, chosen: &Route) -> Option<&Rule> {
-        let (own, other) = (&self.route.rule, &chosen.rule);
+        let own = &self.route.rule;
+        let other = &chosen.rule;
         let is_higher = self.route.traefik_priority > chosen.traefik_priority;
         let rule = if own.source.namespace() == other.source.namespace() {
             // Traefik decides a tie by chance, so either of two guarded routes is right.

@@ -19,6 +19,7 @@ use super::spelling::LooseMatch;
 use super::traefik::CHART_NAMESPACE;
 use super::traefik::matcher::Matcher;
 use super::trust::{ClientValidation, Fingerprint, TlsOptions, self_signed};
+use crate::ciphers::Negotiated;
 use skiff_object::kind::INGRESS_CLASS;
 use skiff_object::view::gateway;
 use skiff_security::dynamic_certificate::DynamicCertificate;
@@ -106,7 +107,7 @@ pub struct Session {
     pub server_name: String,
     /// The [`ClientValidation`] that the client passed.
     pub validation: Option<Fingerprint>,
-    pub is_version_13: bool,
+    pub negotiated: Negotiated,
 }
 
 pub struct Port {
@@ -319,9 +320,7 @@ impl Table {
         // The options of a host also cover its routes that name none, whatever name the handshake had.
         let passes = |session: &Session| {
             let mut all = self.tls_options_of(&route.rule).into_iter().chain(self.tls_options.named(host).next());
-            all.all(|options| {
-                options.admits(session.validation) && (session.is_version_13 || !options.needs_version_13)
-            })
+            all.all(|options| options.admits(session.validation) && options.excluded.admits(session.negotiated))
         };
         if !session.is_none_or(passes) {
             return Err(StatusCode::MISDIRECTED_REQUEST);

@@ -7,12 +7,14 @@ use std::io;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use crate::ciphers::Excluded;
 use skiff_security::Identity;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::tls::{self, ChainVerifier, Roots};
@@ -70,7 +72,7 @@ pub struct ClientValidation {
 #[derive(Default)]
 pub struct TlsOptions {
     pub validation: Option<Arc<ClientValidation>>,
-    pub needs_version_13: bool,
+    pub excluded: Excluded,
     /// A server name without a certificate is refused.
     pub needs_known_name: bool,
     /// The options are not understood, so no client passes.
@@ -142,14 +144,18 @@ impl ClientValidation {
         Arc::new(Self { id: fingerprint([&bundle.id[..], &[is_optional.into()]]), bundle, is_optional })
     }
 
-    pub fn config(&self, certificate: Arc<DynamicCertificate>) -> io::Result<ServerConfig> {
+    pub fn config(
+        &self,
+        provider: Arc<CryptoProvider>,
+        certificate: Arc<DynamicCertificate>,
+    ) -> io::Result<ServerConfig> {
         if self.is_optional {
             let authorities = tls::certificates(&self.bundle.pem).map_err(io::Error::other)?;
-            let config = tls::server_config(certificate, &Vec::from_iter(&authorities));
+            let config = tls::server_config_with(provider, certificate, &Vec::from_iter(&authorities));
             return config.map(Arc::unwrap_or_clone).map_err(io::Error::other);
         }
         let verifier = ChainVerifier::of(self.bundle.roots()).map_err(io::Error::other)?;
-        let mut config = ServerConfig::builder_with_provider(tls::provider())
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_client_cert_verifier(Arc::new(verifier))

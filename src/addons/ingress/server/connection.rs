@@ -18,6 +18,7 @@ use super::super::table::{EntryPoint, PortProtocol, Session, Tls};
 use super::escaping::Escaping;
 use super::tls::Hello;
 use super::{Executor, HEAD_BYTES_MAX, Server, filters, forward, headers, proxy_protocol, request};
+use crate::ciphers::Negotiated;
 use skiff_base::service::Scope;
 use skiff_transport::listener::{Class, Place, Source, rarely};
 
@@ -112,7 +113,7 @@ async fn handshake(
     };
     let server_name = hello.server_name();
     let (tls, options) = connection.server.table.load().tls(local, &server_name).ok_or_else(no_route)?;
-    if options.as_ref().is_some_and(|it| it.is_closed || (it.needs_version_13 && !hello.offers_version_13())) {
+    if options.as_ref().is_some_and(|it| it.is_closed) {
         return Err(io::Error::other("the TLS options refuse the client"));
     }
     let (certificate, validation, relay) = match tls {
@@ -121,17 +122,13 @@ async fn handshake(
         Tls::Http(certificate) => (certificate, None, None),
         Tls::Mutual(certificate, validation) => (Some(certificate), Some(validation), None),
     };
-    let needs_version_13 = options.as_ref().is_some_and(|it| it.needs_version_13);
-    let validation = validation.or_else(|| options?.validation.clone());
+    let options = options.unwrap_or_default();
+    let validation = validation.or_else(|| options.validation.clone());
     let protocols = if relay.is_none() { HTTP_PROTOCOLS } else { &[] };
-    let stream = hello.terminate(stream, certificate, validation.as_deref(), protocols).await?;
+    let stream = hello.terminate(stream, certificate, validation.as_deref(), &options.excluded, protocols).await?;
 
-    // A client can offer the ciphers of TLS 1.3 without that version.
-    let is_version_13 = stream.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
-    if needs_version_13 && !is_version_13 {
-        return Err(io::Error::other("the TLS options refuse the client"));
-    }
-    connection.session = Some(Session { server_name, validation: validation.map(|passed| passed.id), is_version_13 });
+    let negotiated = Negotiated::of(stream.get_ref().1);
+    connection.session = Some(Session { server_name, validation: validation.map(|passed| passed.id), negotiated });
     Ok((connection, Box::new(stream), relay))
 }
 

@@ -4,23 +4,22 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use rustls::ServerConfig;
-use rustls::server::{Accepted, Acceptor};
+use rustls::crypto::CryptoProvider;
+use rustls::server::{Accepted, Acceptor, NoServerSessionStorage};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 
+use super::super::ciphers::Excluded;
 use super::super::trust::{ClientValidation, self_signed};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::tls;
 
 const HELLO_BYTES_MAX: usize = 64 << 10;
 
-/// Has the self-signed certificate. Its clones share one session cache.
-static DEFAULT: LazyLock<Result<ServerConfig, Box<dyn std::error::Error + Send + Sync>>> = LazyLock::new(|| {
-    let builder = ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
-    Ok(builder.with_no_client_auth().with_cert_resolver(self_signed()?))
-});
+/// All connections without a client certificate share its session cache.
+static DEFAULT: LazyLock<io::Result<ServerConfig>> = LazyLock::new(|| self_signed_config(tls::provider()));
 
 pub struct Hello {
     accepted: Accepted,
@@ -48,25 +47,39 @@ impl Hello {
         self.accepted.client_hello().server_name().unwrap_or_default().to_ascii_lowercase()
     }
 
-    /// The cipher suites of TLS 1.3 have a range of their own.
-    pub fn offers_version_13(&self) -> bool {
-        self.accepted.client_hello().cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13)
-    }
-
     pub async fn terminate(
         self,
         stream: TcpStream,
         certificate: Option<Arc<DynamicCertificate>>,
         validation: Option<&ClientValidation>,
+        excluded: &Excluded,
         protocols: &[&str],
     ) -> io::Result<TlsStream<TcpStream>> {
-        let mut config = DEFAULT.as_ref().map_err(|error| io::Error::other(error.to_string()))?.clone();
-        match (certificate, validation) {
-            (certificate, Some(validation)) => config = validation.config(certificate.map_or_else(self_signed, Ok)?)?,
-            (Some(certificate), None) => config.cert_resolver = certificate,
-            (None, None) => (),
+        let certificate = certificate.map_or_else(self_signed, Ok)?;
+        let mut config = match validation {
+            Some(validation) => validation.config(excluded.provider(), certificate)?,
+            None => config_for_everybody(excluded, certificate)?,
+        };
+        if !excluded.allows_resumption() {
+            config.session_storage = Arc::new(NoServerSessionStorage {});
         }
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         StartHandshake::from_parts(self.accepted, stream).into_stream(Arc::new(config)).await
     }
+}
+
+fn config_for_everybody(excluded: &Excluded, certificate: Arc<DynamicCertificate>) -> io::Result<ServerConfig> {
+    let default = DEFAULT.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
+    let mut config = match excluded.is_empty() {
+        true => default.clone(),
+        false => self_signed_config(excluded.provider())?,
+    };
+    config.session_storage = default.session_storage.clone();
+    config.cert_resolver = certificate;
+    Ok(config)
+}
+
+fn self_signed_config(provider: Arc<CryptoProvider>) -> io::Result<ServerConfig> {
+    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    Ok(builder.map_err(io::Error::other)?.with_no_client_auth().with_cert_resolver(self_signed()?))
 }

@@ -75,8 +75,17 @@ pub fn server_config(
     serving: Arc<DynamicCertificate>,
     authorities: &[&CertificateDer<'static>],
 ) -> Result<Arc<ServerConfig>, SecurityError> {
+    server_config_with(provider(), serving, authorities)
+}
+
+/// As [`server_config`], with only the algorithms of `provider`.
+pub fn server_config_with(
+    provider: Arc<CryptoProvider>,
+    serving: Arc<DynamicCertificate>,
+    authorities: &[&CertificateDer<'static>],
+) -> Result<Arc<ServerConfig>, SecurityError> {
     let verifier = UnverifiedClient { hints: hints(authorities) };
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(serving);

@@ -62,6 +62,9 @@ apply < <(
     SERVICE="name: secure, port: 8443, scheme: https, serversTransport: $ca" route $ca "Host(\"$ca.test\")"
   done
   resource TLSOption modern 'minVersion: VersionTLS13'; route modern 'Host("modern.test")' '' 'tls: {options: {name: modern}}'
+  resource TLSOption strong 'cipherSuites: [TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, TLS_RSA_WITH_AES_256_CBC_SHA]'
+  resource TLSOption curved 'curvePreferences: [CurveP521, CurveP384]'
+  for name in strong curved; do route $name "Host(\"$name.test\")" '' "tls: {options: {name: $name}}"; done
   site modern-ingress modern-ingress.test Prefix / tls.options=default-modern@kubernetescrd
   resource TLSOption staff 'clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}'
   route staff 'Host("staff.test") && PathPrefix("/admin")' '' 'tls: {options: {name: staff}}'
@@ -115,6 +118,17 @@ for host in modern modern-ingress; do
   judge "another server name for $host" 421 https://open.test/ --tls-max 1.2 -H "Host: $host.test"
 done
 judge "no server name" 421 https://$SKIFF/ --tls-max 1.2 -H 'Host: modern.test'
+aes() { echo --tls-max 1.2 --ciphers ECDHE-ECDSA-AES$1:ECDHE-RSA-AES$1; }
+judge "a listed suite" 200 https://strong.test/ $(aes 256-GCM-SHA384)
+judge "a choice of suites" 200 https://strong.test/ --tls-max 1.2
+judge "another suite" 000 https://strong.test/ $(aes 128-GCM-SHA256)
+judge "another suite of TLS 1.3" 200 https://strong.test/ --tls13-ciphers TLS_AES_128_GCM_SHA256
+judge "another suite and server name" 421 https://open.test/ $(aes 128-GCM-SHA256) -H 'Host: strong.test'
+for version in 1.2 1.3; do
+  judge "a choice of curves in TLS $version" 200 https://curved.test/ --tls-max $version
+  judge "other curves in TLS $version" 000 https://curved.test/ --tls-max $version --curves X25519:P-256
+done
+judge "another curve and server name" 421 https://open.test/ --curves X25519 -H 'Host: curved.test'
 judge "a client certificate" 200 https://staff.test/admin --cert $D/own.crt --key $D/own.key
 judge "no client certificate" 000 https://staff.test/admin
 judge "no client certificate, and a dot after the server name" '000|421' https://staff.test./admin

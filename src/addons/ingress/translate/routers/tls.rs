@@ -7,6 +7,7 @@ use super::certificates::implied_tls;
 use super::fields::{Field, Read};
 use super::http::hosts_of;
 use super::references::within;
+use crate::ciphers::Excluded;
 use crate::reservation::Certificate;
 use crate::rule::Source;
 use crate::traefik::state::how_to_agree;
@@ -18,14 +19,14 @@ use crate::trust::{ClientValidation, TlsOptions};
 use skiff_object::kind::SECRET;
 use skiff_object::view::IngressTls;
 
-/// The last fields choose among ciphers and protocols, of which the proxy has only safe ones.
+/// The last four have no effect. The proxy issues no session tickets, and the others protect nothing.
 const OPTION_FIELDS: [&str; 9] = [
     "clientAuth",
     "minVersion",
     "sniStrict",
-    "alpnProtocols",
     "cipherSuites",
     "curvePreferences",
+    "alpnProtocols",
     "disableSessionTickets",
     "maxVersion",
     "preferServerCipherSuites",
@@ -158,14 +159,9 @@ impl Translator<'_> {
             }
             _ => return Err(client.at("clientAuthType").unsupported()),
         };
-        let needs_version_13 = match spec.at("minVersion").text()? {
-            "" | "VersionTLS10" | "VersionTLS11" | "VersionTLS12" => false,
-            "VersionTLS13" => true,
-            _ => return Err(spec.at("minVersion").invalid("VersionTLS12 or VersionTLS13")),
-        };
         Ok(TlsOptions {
             validation,
-            needs_version_13,
+            excluded: excluded_by(&spec)?,
             needs_known_name: spec.at("sniStrict").flag()?,
             is_closed: false,
         })
@@ -219,4 +215,15 @@ impl Translator<'_> {
         }
         spec.allow(&["certificates", "defaultCertificate"])
     }
+}
+
+fn excluded_by(spec: &Field<'_>) -> Read<Excluded> {
+    let list = |name: &str| Ok(Some(spec.at(name).texts()?).filter(|names| !names.is_empty()));
+    let suites = match spec.at("minVersion").text()? {
+        "" | "VersionTLS10" | "VersionTLS11" | "VersionTLS12" => list("cipherSuites")?,
+        "VersionTLS13" => Some(Vec::new()),
+        _ => return Err(spec.at("minVersion").invalid("VersionTLS12 or VersionTLS13")),
+    };
+    Excluded::all_but(suites.as_deref(), list("curvePreferences")?.as_deref())
+        .ok_or_else(|| spec.at("curvePreferences").invalid("a list with X25519, CurveP256 or CurveP384"))
 }
