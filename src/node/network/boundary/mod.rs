@@ -95,7 +95,7 @@ impl Keeper {
         let mut changes = self.cache.subscribe(&[&NODE, &SERVICE]);
         // Until then, the rules in the kernel are better than rules without nodes.
         self.cache.synced().await;
-        let mut facts = self.facts(BTreeSet::new()).await;
+        let mut facts = self.facts(None).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let failure = self.apply(&facts).await.err();
@@ -114,6 +114,9 @@ impl Keeper {
                 },
                 Ok(()) = self.network_changes.changed() => facts = self.facts(facts.uplinks).await,
             }
+            if facts.uplinks.is_none() {
+                facts = self.facts(None).await;
+            }
             if Instant::now() >= next_check {
                 for (_, table) in &mut self.tables {
                     table.check().await;
@@ -124,8 +127,12 @@ impl Keeper {
     }
 
     /// `known_uplinks` stay if the kernel does not answer.
-    async fn facts(&self, known_uplinks: BTreeSet<String>) -> Facts {
+    async fn facts(&self, known_uplinks: Option<BTreeSet<String>>) -> Facts {
         let survey = Survey::take().await;
+        if let Err(error) = &survey {
+            tracing::warn!(error = %ErrorChain(error), "cannot list the links and routes of the machine");
+        }
+
         let snap = self.cache.snapshot();
         let nodes = snap.list::<Node>("");
         let has_link =
@@ -138,7 +145,7 @@ impl Keeper {
             families: Family::ALL.into_iter().filter(|it| addresses.iter().any(|ip| Family::of(*ip) == *it)).collect(),
             added_cluster_ips: services.iter().flat_map(|service| added_cluster_ips(service, &self.config)).collect(),
             has_tunnel: self.config.backend == Backend::Vxlan && (nodes.len() > 1 || has_link),
-            uplinks: survey.map_or(known_uplinks, |survey| uplinks(&survey, &addresses)),
+            uplinks: survey.map_or(known_uplinks, |survey| Some(uplinks(&survey, &addresses))),
             is_router: false,
         }
     }

@@ -46,7 +46,8 @@ pub struct Facts {
     /// Another cluster on this machine may use VXLAN while this one has a single node.
     pub has_tunnel: bool,
     /// The links to the machine's own network. Such a bridge or VPN carries strangers, not guests of this machine.
-    pub uplinks: BTreeSet<String>,
+    /// `None` until the kernel has named them.
+    pub uplinks: Option<BTreeSet<String>>,
     /// Somebody else wants this machine to forward between its networks.
     pub is_router: bool,
 }
@@ -149,8 +150,13 @@ impl Boundary {
         ]);
         rules.extend(self.admitted());
 
+        // Any bridge or VPN might be an uplink.
+        let Some(uplinks) = &self.facts.uplinks else {
+            rules.push(refuse([]));
+            return rules;
+        };
         let from_bridge = || is(meta(MetaKey::Iifkind), text("bridge"));
-        for uplink in &self.facts.uplinks {
+        for uplink in uplinks {
             let from_uplink = || is(meta(MetaKey::Iifname), text(uplink.clone()));
             // With br_netfilter, the frames between the ports of a bridge pass this chain too.
             rules.push(accept([from_uplink(), from_bridge(), is(meta(MetaKey::Oifname), text(uplink.clone()))]));
@@ -194,7 +200,8 @@ impl Rules for Boundary {
     }
 
     fn difference<'a>(&'a self, old: &'a Self) -> Transaction<'a> {
-        let (new, former) = (&self.facts, &old.facts);
+        let new = &self.facts;
+        let former = &old.facts;
         if (new.has_tunnel, new.is_router, &new.uplinks) != (former.has_tunnel, former.is_router, &former.uplinks) {
             return self.replacement();
         }
