@@ -77,7 +77,8 @@ pub fn poor_link(server: &Machine) {
 
 pub fn uninstall(server: &Machine) {
     for machine in [&server.other(2), server] {
-        machine.run("for link in /sys/class/net/e*; do tc qdisc del dev ${link##*/} root; done; skiff-uninstall.sh");
+        machine
+            .run("for link in /sys/class/net/e*; do tc qdisc del dev ${link##*/} root; done; skiff-uninstall.sh --yes");
     }
     server.other(2).cut_power();
 }

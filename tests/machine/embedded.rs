@@ -128,7 +128,7 @@ pub fn drop_in(m: &Machine) {
         m.run(&format!(
             r"mkdir -p {DROP_INS} /srv/moved/server/tls; printf '[Service]\n{setting}\n' >{DROP_INS}/a.conf"
         ));
-        m.run("systemctl daemon-reload && skiff-uninstall.sh && test ! -e /srv/moved -a -e /var/lib/skiff/server/tls");
+        m.run("systemctl daemon-reload && skiff-uninstall.sh --yes && test ! -e /srv/moved -a -e /var/lib/skiff/server/tls");
     }
     m.run(&format!("rm -r {DROP_INS} /var/lib/skiff"));
 }

@@ -61,5 +61,7 @@ pub fn poweroff(m: &Machine) {
         m.wait(&format!("kubectl get pod stubborn | grep -E '1/1 +Running +{boots} '"));
         assert_eq!(m.run("wc -l </srv/hook"), boots.to_string());
     }
-    m.run("kubectl delete pod stubborn && skiff-uninstall.sh && test ! -e /run/systemd/logind.conf.d/zz-skiff.conf");
+    m.run(
+        "kubectl delete pod stubborn && skiff-uninstall.sh --yes && test ! -e /run/systemd/logind.conf.d/zz-skiff.conf",
+    );
 }

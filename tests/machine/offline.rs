@@ -63,7 +63,7 @@ pub fn install(server: &Machine) {
 /// The embedded programs are removed too, so the check takes the nft that the machine had.
 pub fn uninstall(server: &Machine) {
     let agent = server.other(2);
-    agent.run("skiff-uninstall.sh");
+    agent.run("skiff-uninstall.sh --yes");
     agent.run("ln -s /root/nft /usr/sbin");
     nothing_is_left(&agent);
 

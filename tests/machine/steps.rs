@@ -33,7 +33,7 @@ pub fn install_with(m: &Machine, variables: &str) -> String {
     image::write_busybox(&archive, &[IMAGE]);
 
     // A walk that failed may have left its installation.
-    m.run(&format!("if [ -x /usr/local/bin/skiff-uninstall.sh ]; then skiff-uninstall.sh; fi; rm -rf {RELEASE}"));
+    m.run(&format!("if [ -x /usr/local/bin/skiff-uninstall.sh ]; then skiff-uninstall.sh --yes; fi; rm -rf {RELEASE}"));
     m.put(&[&root.join("install.sh"), &archive], RELEASE);
     let there = dir.path().join("skiff");
     std::fs::copy(binary(), &there).unwrap();
@@ -171,7 +171,7 @@ pub fn runtimes(m: &Machine) {
 }
 
 pub fn uninstall(m: &Machine) {
-    m.run("skiff-uninstall.sh");
+    m.run("skiff-uninstall.sh --yes");
     nothing_is_left(m);
 }
 

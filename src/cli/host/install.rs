@@ -61,7 +61,8 @@ pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Re
 
     let replaced = attempt.replace_files(&options, former_binary.as_deref(), || {
         let written = install_programs(&options, &service.layout, &binary)
-            .and_then(|()| write_service(init, &options, &request, &data_dir));
+            .and_then(|()| write_service(init, &options, &request, &data_dir))
+            .and_then(|()| enable(init, &options, service));
         written.context(CANNOT_WRITE)
     });
     // Only an empty one is removed.
@@ -78,10 +79,13 @@ pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Re
 fn as_installed(init: InitSystem, recorded: Service) -> Service {
     let installed = request::same_name(init, &recorded).and_then(|installed| overrides::known_in_full(init, installed));
     let Some(Service { role, flags, .. }) = installed else { return recorded };
-    Service { role, flags, ..recorded }
+    let mut service = Service { role, flags, ..recorded };
+    // Others could see them among the arguments of the check.
+    request::hide_installed_secrets(&mut service);
+    service
 }
 
-/// Replaces only the binary and the installer, so that changes to the unit and the environment file remain.
+/// Replaces the programs. The unit and the environment file change only if secrets have to move from one to the other.
 fn run_plan_step(init: InitSystem, options: &Options, service: &Service, step: PlanStep) -> Result<()> {
     service.layout.refuse_package()?;
     let staging = Staging::begin(&service.layout)?;
@@ -93,10 +97,19 @@ fn run_plan_step(init: InitSystem, options: &Options, service: &Service, step: P
     }
     hide_passwords(&service.layout)?;
 
-    let installation = installation_of(init, options, service, service.locations()?);
+    let locations = service.locations()?;
+    let data_dir = locations.data_dir.clone();
+    let hiding = request::same_name(init, service).map(Request::hiding_secrets).transpose()?.flatten();
+    let installation = installation_of(init, options, service, locations);
     let mut attempt = begin(&installation, &staging, Some(&service.layout.binary()), &binary);
-    attempt
-        .replace_files(options, None, || install_programs(options, &service.layout, &binary).context(CANNOT_WRITE))?;
+    attempt.replace_files(options, None, || {
+        let written = install_programs(options, &service.layout, &binary).and_then(|()| match &hiding {
+            Some(request) => write_service(init, options, request, &data_dir),
+            None if has_scripts(service) => write_scripts(service, &data_dir),
+            None => Ok(()),
+        });
+        written.context(CANNOT_WRITE)
+    })?;
     activate(&attempt, options)
 }
 
@@ -246,8 +259,7 @@ fn write_service(init: InitSystem, options: &Options, request: &Request, data_di
 
     write_upgrade_source(options, request)?;
     write_environment(options, request)?;
-    write(&service.layout.script("killall"), &templates::killall_script(service, data_dir), 0o755)?;
-    write(&service.layout.script("uninstall"), &templates::uninstall_script(service, data_dir), 0o755)?;
+    write_scripts(service, data_dir)?;
 
     if init.has_units() {
         // An image may not have it yet.
@@ -274,7 +286,21 @@ fn write_service(init: InitSystem, options: &Options, request: &Request, data_di
         })?;
     }
 
-    init.reload()?;
+    init.reload()
+}
+
+/// The scripts belong to the service that was installed last.
+fn has_scripts(service: &Service) -> bool {
+    let script = fs::read_to_string(service.layout.script("uninstall"));
+    script.is_ok_and(|text| text.contains(&templates::exports(service)))
+}
+
+fn write_scripts(service: &Service, data_dir: &Path) -> Result<()> {
+    write(&service.layout.script("killall"), &templates::killall_script(service, data_dir), 0o755)?;
+    write(&service.layout.script("uninstall"), &templates::uninstall_script(service, data_dir), 0o755)
+}
+
+fn enable(init: InitSystem, options: &Options, service: &Service) -> Result<()> {
     if options.is_on(Switch::SkipEnable) { Ok(()) } else { init.enable(&service.layout, &service.name) }
 }
 

@@ -30,6 +30,8 @@ pub enum Switch {
     SkipPlans,
     SkipRollback,
     SkipStart,
+    /// `skiff-uninstall.sh` runs this command.
+    Scripted,
 }
 
 /// When `kubectl`, `crictl` and `ctr` are linked to skiff.
@@ -41,7 +43,7 @@ pub enum Linking {
     Force,
 }
 
-/// What a Plan asks for. It leaves the service's files as they are.
+/// What a Plan asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlanStep {
     Download,
@@ -147,6 +149,7 @@ impl Switch {
         match self {
             Self::ChangeCluster => "CHANGE_CLUSTER",
             Self::ChangeRole => "CHANGE_ROLE",
+            Self::Scripted => "SCRIPTED",
             Self::SkipCheck => "SKIP_CHECK",
             Self::SkipEnable => "SKIP_ENABLE",
             Self::SkipK3s => "SKIP_K3S",

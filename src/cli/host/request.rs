@@ -61,6 +61,15 @@ impl Request {
         Ok(Self { uses_k3s_variables: uses_k3s_variables || request.uses_k3s_variables, ..request })
     }
 
+    /// Returns `None` if the installed `service` has no secret flag that can become a variable.
+    pub fn hiding_secrets(mut service: Service) -> Result<Option<Self>> {
+        if !hide_installed_secrets(&mut service) {
+            return Ok(None);
+        }
+        let kept = EnvironmentFile::read(&service.files().environment)?;
+        Ok(Some(Self { service, uses_k3s_variables: kept.has_marker(K3S_MARKER), kept: Some(kept), replaced: None }))
+    }
+
     /// What of `running` has to run afterwards. Another version changes none of it. A run that only changes settings
     /// may change what it names: the data directory, the node's name, or the cluster of an agent.
     pub(crate) fn expected(
@@ -172,6 +181,22 @@ fn hide_secrets(flags: &mut Vec<String>, variables: &mut Variables) -> Result<()
     Ok(())
 }
 
+/// Earlier releases wrote secrets into the unit. Returns whether any has become a variable.
+pub fn hide_installed_secrets(service: &mut Service) -> bool {
+    // A unit with systemd's variables or specifiers is an administrator's.
+    if service.unit_arguments().contains(['$', '%']) || service.layout.is_of_package() {
+        return false;
+    }
+
+    let installed_flags = service.flags.clone();
+    hide_secrets(&mut service.flags, &mut service.variables).unwrap_or_else(|why| say(format!("warning: {why}")));
+    let has_changed = service.flags != installed_flags;
+    if has_changed {
+        service.unit_arguments = None;
+    }
+    has_changed
+}
+
 /// The variables of this run are added to those of the installed service.
 fn keep(mut service: Service, options: &mut Options) -> Result<Request> {
     let given = options.service_variables();
@@ -181,15 +206,7 @@ fn keep(mut service: Service, options: &mut Options) -> Result<Request> {
         "{} is installed as a server, and SKIFF_URL asks for an agent; to replace it, set SKIFF_INSTALL_CHANGE_ROLE=true",
         service.name
     );
-    // Earlier releases wrote secrets into the unit. One with systemd's variables or specifiers is an administrator's.
-    let is_literal = !service.unit_arguments().contains(['$', '%']);
-    let installed_flags = service.flags.clone();
-    if is_literal && !service.layout.is_of_package() {
-        hide_secrets(&mut service.flags, &mut service.variables).unwrap_or_else(|why| say(format!("warning: {why}")));
-    }
-    if service.flags != installed_flags {
-        service.unit_arguments = None;
-    }
+    hide_installed_secrets(&mut service);
     service.variables.extend(given);
     service.layout = Layout::chosen(options, &service.layout);
 

@@ -1,6 +1,6 @@
 //! Takes the server token out of the settings of an installed agent.
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -9,6 +9,7 @@ use super::environment::EnvironmentFile;
 use super::init::InitSystem;
 use super::k3s::K3S_DIR;
 use super::layout::Layout;
+use super::quoting::{quote, quote_for_unit};
 use super::service::{Role, Service};
 use skiff_base::fs::write_atomic;
 use skiff_base::text;
@@ -16,8 +17,6 @@ use skiff_config::host::Locations;
 use skiff_config::{CONFIG_FILE, file, secrets};
 
 const VARIABLE: &str = "SKIFF_TOKEN";
-/// A file elsewhere may be on a share or a stick from which other machines still have to join.
-const OWN_FILES: &str = "/etc";
 
 /// Call it when the agent has joined with `token`. Returns the files that have to keep the token.
 pub fn forget(token: &str) -> Result<Vec<PathBuf>> {
@@ -41,13 +40,19 @@ pub fn forget(token: &str) -> Result<Vec<PathBuf>> {
         if agent.flags.iter().any(|flag| flag.contains(token)) {
             kept.push(agent.layout.unit(&agent.name));
         }
+        // Earlier releases wrote the flag into these, and an upgrade keeps them.
+        let of_previous = ["unit", "runner", "upgrade"].map(|name| agent.layout.previous().join(name));
+        for path in of_previous.iter().chain([&agent.files().upgrade_command]) {
+            kept.extend(rewrite(path, token, |_, text| without_flag(text, token))?);
+        }
+
         // A server may read the same files, and has the token anyway.
         if servers.is_empty() {
             kept.extend(forget_in_files(agent.locations()?, token)?);
 
             // The installer may have copied these. They stay as they are, for a way back to k3s.
             for path in config_files(&Path::new(K3S_DIR).join("config.yaml"))? {
-                kept.extend(rewrite(&path, token, |_| None)?);
+                kept.extend(rewrite(&path, token, |_, _| None)?);
             }
         }
     }
@@ -59,10 +64,10 @@ fn forget_in_files(locations: Locations, token: &str) -> Result<Vec<PathBuf>> {
     let config_file = locations.config_file.unwrap_or_else(|| CONFIG_FILE.into());
     let mut kept = Vec::new();
     for path in config_files(&config_file)? {
-        kept.extend(rewrite(&path, token, |text| file::without_secret(text, token))?);
+        kept.extend(rewrite(&path, token, |path, text| file::without_secret(text, token).filter(|_| is_own(path)))?);
     }
     if let Some(path) = locations.token_file {
-        kept.extend(rewrite(&path, token, |_| Some(String::new()))?);
+        kept.extend(rewrite(&path, token, |path, _| is_own(path).then(String::new))?);
     }
     Ok(kept)
 }
@@ -71,8 +76,28 @@ fn config_files(main: &Path) -> Result<Vec<PathBuf>> {
     Ok([file::drop_ins(main)?, vec![main.to_owned()]].concat())
 }
 
-/// Returns the path if the file still has the token.
-fn rewrite(path: &Path, token: &str, edit: impl Fn(&str) -> Option<String>) -> Result<Option<PathBuf>> {
+/// A file elsewhere may be on a share or a stick from which other machines still have to join.
+fn is_own(path: &Path) -> bool {
+    path.starts_with("/etc")
+}
+
+/// Returns `None` if somebody has written the token in another way than an installer does.
+fn without_flag(text: &str, token: &str) -> Option<String> {
+    let mut text = text.to_owned();
+    for flag in ["--token", "-t"] {
+        for words in [vec![flag, token], vec![&format!("{flag}={token}")]] {
+            let for_shell: String = words.iter().flat_map(|word| [" ".into(), quote(word)]).collect();
+            let for_unit: String = words.iter().flat_map(|word| [" ".into(), quote_for_unit(word)]).collect();
+            for (written, end) in [&for_shell, &for_unit].into_iter().flat_map(|it| [(it, " "), (it, "\n")]) {
+                text = text.replace(&format!("{written}{end}"), end);
+            }
+        }
+    }
+    (!text.contains(token)).then_some(text)
+}
+
+/// Returns the path if the file still has the token. `edit` gets the path without links, and the text.
+fn rewrite(path: &Path, token: &str, edit: impl Fn(&Path, &str) -> Option<String>) -> Result<Option<PathBuf>> {
     if !path.exists() {
         return Ok(None);
     }
@@ -83,9 +108,11 @@ fn rewrite(path: &Path, token: &str, edit: impl Fn(&str) -> Option<String>) -> R
     }
 
     let path = path.canonicalize().with_context(cannot_read)?;
-    let Some(edited) = edit(&text).filter(|_| path.starts_with(OWN_FILES)) else { return Ok(Some(path)) };
-    let mode = path.metadata().with_context(cannot_read)?.permissions().mode();
-    write_atomic(&path, edited.as_bytes(), mode & 0o777)?;
+    let Some(edited) = edit(&path, &text) else { return Ok(Some(path)) };
+    let before = path.metadata().with_context(cannot_read)?;
+    write_atomic(&path, edited.as_bytes(), before.mode() & 0o777)?;
+    chown(&path, Some(before.uid()), Some(before.gid()))
+        .with_context(|| format!("cannot give {} back to its owner", path.display()))?;
     tracing::info!(file = %path.display(), "removed the server token, which an agent needs only to join");
     Ok(None)
 }

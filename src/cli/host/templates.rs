@@ -144,7 +144,7 @@ pub fn killall_script(service: &Service, data_dir: &Path) -> String {
 
 pub fn uninstall_script(service: &Service, data_dir: &Path) -> String {
     let purpose = "Removes skiff from this machine, with its containers, network, data and configuration.";
-    wrapper(service, data_dir, purpose, "uninstall --yes")
+    wrapper(service, data_dir, purpose, "uninstall")
 }
 
 /// In place of the script for `command`, once its service is gone.
@@ -169,6 +169,7 @@ fi
 {}
 # For when the configuration cannot be read.
 export SKIFF_INSTALL_LAST_DATA_DIR={}
+export SKIFF_INSTALL_SCRIPTED=true
 # An upgrade may have installed a binary that does not run.
 for skiff in {installed} {previous}; do
     if "$skiff" {command} --help >/dev/null 2>&1; then exec "$skiff" {command} "$@"; fi
@@ -181,7 +182,7 @@ exit 1
     )
 }
 
-fn exports(service: &Service) -> String {
+pub fn exports(service: &Service) -> String {
     let [bin_dir, systemd_dir] = [&service.layout.bin_dir, &service.layout.systemd_dir].map(quote);
     format!(
         "export SKIFF_INSTALL_NAME={} SKIFF_INSTALL_BIN_DIR={bin_dir} SKIFF_INSTALL_SYSTEMD_DIR={systemd_dir}",

@@ -16,8 +16,8 @@ use super::init::InitSystem;
 use super::killall::Target;
 use super::layout::{CACHE_DIR, ETC_DIR, Layout, ServiceFiles, entries, file_name};
 use super::neighbours::{self, KUBELET_DIR};
-use super::options::{Linking, Options};
-use super::ownership::is_number;
+use super::options::{Linking, Options, Switch};
+use super::ownership::{Folder, is_number};
 use super::service::{Role, Service};
 use super::{erase, links, say, templates};
 use skiff_base::fs::{read_if_exists, remove_if_exists, write_atomic};
@@ -39,11 +39,13 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     let erases_data = !target.locations.is_empty();
     ensure!(erases_data || !names_data_dir || !target.services.is_empty(), "nothing was removed");
     if erases_data && !is_confirmed {
-        ensure!(
-            std::io::stdin().is_terminal(),
-            "this would erase the cluster's state and the local volumes: add --yes to confirm"
-        );
-        confirm(&target, std::io::stdin().lock(), std::io::stderr())?;
+        if std::io::stdin().is_terminal() {
+            confirm(&target, std::io::stdin().lock(), std::io::stderr())?;
+        } else {
+            // Test rigs call the script as they call that of k3s, and have nothing to lose.
+            let is_harmless = options.is_on(Switch::Scripted) && !target.locations.iter().any(has_volumes_or_snapshots);
+            ensure!(is_harmless, "this would erase the cluster's state and the local volumes: add --yes to confirm");
+        }
     }
 
     let layout = Layout::chosen(options, &target.services.first().map(|it| it.layout.clone()).unwrap_or_default());
@@ -85,6 +87,11 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
         say("removed");
     }
     Ok(())
+}
+
+fn has_volumes_or_snapshots(locations: &Locations) -> bool {
+    let has_entries = |folder: &Path| !entries(&locations.data_dir.join(folder)).is_empty();
+    has_entries(Folder::Storage.path()) || has_entries(&Folder::Server.path().join("snapshots"))
 }
 
 fn confirm(target: &Target, mut input: impl BufRead, mut output: impl Write) -> Result<()> {

@@ -99,7 +99,7 @@ impl Installation {
 impl Drop for Installation {
     fn drop(&mut self) {
         let script = self.path("bin").join("skiff-uninstall.sh");
-        let _ = Command::new("unshare").args([OsStr::new("--mount"), script.as_os_str()]).output();
+        let _ = Command::new("unshare").args([OsStr::new("--mount"), script.as_os_str(), OsStr::new("--yes")]).output();
     }
 }
 
@@ -192,7 +192,8 @@ fn the_uninstaller_removes_nothing_through_a_mount_point() {
             fs::write(it.path(dir).join("file"), "").unwrap();
         }
 
-        let script = r#"mount --bind nas "data dir/storage/pvc-01234567-89ab-c/my [nas]" && $0 bin/skiff-uninstall.sh"#;
+        let script =
+            r#"mount --bind nas "data dir/storage/pvc-01234567-89ab-c/my [nas]" && $0 bin/skiff-uninstall.sh --yes"#;
         let mut command = Command::new("unshare");
         let output = command.args(["--mount", "sh", "-c", script, shell]).current_dir(it.dir.path()).output().unwrap();
 
