@@ -24,6 +24,7 @@ use skiff_object::view::{EndpointSlice, Node};
 use skiff_object::{Key, PatchKind, Timestamp};
 use skiff_store::Store;
 use skiff_transport::pulse;
+use skiff_volume_api::machine::address_of;
 
 /// A larger cluster relies on heartbeats alone.
 const NODES_MAX: usize = 100;
@@ -87,10 +88,9 @@ impl MachineMonitor {
 
         let mut known = std::mem::take(machines);
         for node in nodes {
-            let Some(ip) = node.address("InternalIP").and_then(|ip| ip.parse().ok()) else { continue };
-            let address = SocketAddr::new(ip, node.status.daemon_endpoints.kubelet_endpoint.port as u16);
+            let Some(address) = address_of(&node) else { continue };
             // A leader in another network has to end the suspicion of its predecessor.
-            if survey.is_neighbour(ip) || is_silent(&node) {
+            if survey.is_neighbour(address.ip()) || is_silent(&node) {
                 let new = Machine { address, evidence: Evidence::default(), probed_at: None, last_heartbeat: None };
                 let machine = known.remove(node.name()).filter(|machine| machine.address == address);
                 machines.insert(node.name().to_owned(), machine.unwrap_or(new));

@@ -30,7 +30,8 @@ impl Content {
 
     /// Encrypts the file that [`Self::write`] has written.
     async fn encrypt(&self, from: &Path, to: &Path) -> Result<(), SnapshotError> {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         let header = self.header.clone();
         let key = self.snapshot_key.clone();
         Scope::blocking(move || skiff_store::encrypt_snapshot(&from, &to, &header, &key)).await

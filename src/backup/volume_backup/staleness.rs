@@ -102,7 +102,8 @@ async fn compare(ctx: &Context, place: &Place, backup: Newest, request_uid: &str
     let Newest { name, repository, snapshot_id } = backup;
     let id = format!("compare-{request_uid}-{snapshot_id:.16}");
     let request = |access, limits| {
-        let (id, snapshot_id) = (id.clone(), snapshot_id.clone());
+        let id = id.clone();
+        let snapshot_id = snapshot_id.clone();
         JobRequest::Compare(CompareJob { id, path: place.path.clone(), snapshot_id, access, limits })
     };
 

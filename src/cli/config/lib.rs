@@ -86,6 +86,8 @@ struct Sources {
     given: Vec<String>,
     warnings: Vec<String>,
     origins: Vec<file::Origin>,
+    /// The configuration files that have a secret.
+    secret_files: Vec<PathBuf>,
 }
 
 /// Configuration of `skiff server`.
@@ -225,10 +227,10 @@ pub struct NodeConfig {
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command> {
     let args: Vec<OsString> = args.into_iter().collect();
     let mut cli = help::shorten(user::with_defaults(commands::all(), &args), &args);
-    let merge::Merged { args, warnings, origins, .. } = merge::merge(&cli, args)?;
+    let merge::Merged { args, warnings, origins, secret_files, .. } = merge::merge(&cli, args)?;
     let args = local::merge(&cli, args)?;
     let matches = cli.try_get_matches_from_mut(args).map_err(|error| file::locate(error.into(), &origins))?;
-    let sources = || Sources { given: given::settings(&cli, &matches), warnings, origins };
+    let sources = || Sources { given: given::settings(&cli, &matches), warnings, origins, secret_files };
 
     let mut command = Cli::from_arg_matches(&matches)?.command;
     match &mut command {
@@ -250,9 +252,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command> {
 impl ServerFlags {
     /// Checks the flags against each other, and reads the files that they name.
     pub fn read(mut self) -> Result<ServerConfig> {
-        let Sources { given, warnings, origins } = std::mem::take(&mut self.sources);
-        let config =
-            server(self, given, warnings).and_then(|config| secrets::refuse_weak_tokens(&config).map(|()| config));
+        let Sources { given, warnings, origins, secret_files } = std::mem::take(&mut self.sources);
+        let config = server(self, given, warnings, secret_files);
+        let config = config.and_then(|config| secrets::refuse_weak_tokens(&config).map(|()| config));
         config.map_err(|error| file::locate(error, &origins))
     }
 }
@@ -260,12 +262,17 @@ impl ServerFlags {
 impl AgentFlags {
     /// Checks the flags against each other, and reads the files that they name.
     pub fn read(mut self) -> Result<AgentConfig> {
-        let Sources { given, warnings, origins } = std::mem::take(&mut self.sources);
-        agent(self, given, warnings).map_err(|error| file::locate(error, &origins))
+        let Sources { given, warnings, origins, secret_files } = std::mem::take(&mut self.sources);
+        agent(self, given, warnings, secret_files).map_err(|error| file::locate(error, &origins))
     }
 }
 
-fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<ServerConfig> {
+fn server(
+    mut flags: ServerFlags,
+    given: Vec<String>,
+    mut warnings: Vec<String>,
+    mut secret_files: Vec<PathBuf>,
+) -> Result<ServerConfig> {
     let data_dir = data_dir(&flags.common)?;
     if !flags.components.disable_agent && !flags.cluster.witness && !user::is_privileged() {
         flags.components.disable_agent = true;
@@ -336,8 +343,9 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
     }
     let scheduler = scheduler::read(&flags.components, &mut warnings)?.into();
     let named = [&flags.cluster.token_file, &flags.cluster.agent_token_file, &flags.backup.s3.s3_secret_key_file];
+    secret_files.extend(named.into_iter().flatten().cloned());
     load_balancer::check(ServerConfig {
-        secret_files: secrets::files(&flags.common.config, &named)?,
+        secret_files,
         limits,
         log: log(flags.common, warnings),
         given,
@@ -459,7 +467,13 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
     })
 }
 
-fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<AgentConfig> {
+fn agent(
+    flags: AgentFlags,
+    given: Vec<String>,
+    mut warnings: Vec<String>,
+    mut secret_files: Vec<PathBuf>,
+) -> Result<AgentConfig> {
+    secret_files.extend(flags.join.token_file.clone());
     let data_dir = data_dir(&flags.common)?;
     let node = node(flags.node, &data_dir.join("agent"), Some(&flags.join.server), &given, &mut warnings)?;
     check_labels(&node, &[])?;
@@ -471,7 +485,7 @@ fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Re
         token => token?,
     };
     Ok(AgentConfig {
-        secret_files: secrets::files(&flags.common.config, &[&flags.join.token_file])?,
+        secret_files,
         data_dir,
         log: log(flags.common, warnings),
         given,

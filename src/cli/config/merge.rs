@@ -27,6 +27,8 @@ pub struct Merged {
     pub refused: Vec<Refused>,
     /// Where files set the values in `args`.
     pub(crate) origins: Vec<file::Origin>,
+    /// The configuration files that have a secret.
+    pub(crate) secret_files: Vec<PathBuf>,
     /// Switches given as `--name=false`, which a file must not turn on.
     switched_off: BTreeSet<String>,
 }
@@ -147,6 +149,7 @@ impl Merged {
             bail!("{mistake}");
         }
         self.warnings.extend(files.warnings);
+        self.secret_files = super::secrets::files(cli, &files.origins);
         let mut origins = translate_origins(command, files.origins)?;
         let mut settings = self.translate_settings(command, files.settings)?;
 

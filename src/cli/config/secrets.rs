@@ -4,7 +4,7 @@ use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
 use clap::{Arg, CommandFactory};
@@ -29,16 +29,11 @@ fn secret_flags(cli: &clap::Command) -> Vec<&Arg> {
     roles.flat_map(clap::Command::get_arguments).filter(|arg| is_secret(arg)).collect()
 }
 
-/// Returns the configuration files that set a secret flag, and the files that flags name for one.
-pub(crate) fn files(config: &Path, named: &[&Option<PathBuf>]) -> Result<Vec<PathBuf>> {
-    let cli = Cli::command();
-    let flags = secret_flags(&cli);
-    // A pipe has been read already, and would wait for another writer.
-    let is_stream = config.exists() && !config.is_file();
-    let origins = if is_stream { Vec::new() } else { file::Files::read(&cli, config, false)?.origins }.into_iter();
-    let secret =
-        origins.filter(|origin| flags.iter().any(|flag| value_in(&format!("--{}", origin.flag), flag).is_some()));
-    Ok(secret.map(|origin| origin.file).chain(named.iter().copied().flatten().cloned()).collect())
+/// Returns the configuration files that set a secret flag, also if a later setting overrides it.
+pub(crate) fn files(cli: &clap::Command, origins: &[file::Origin]) -> Vec<PathBuf> {
+    let flags = secret_flags(cli);
+    let is_secret = |name: &str| flags.iter().any(|flag| value_in(&format!("--{name}"), flag).is_some());
+    origins.iter().filter(|origin| is_secret(&origin.flag)).map(|origin| origin.file.clone()).collect()
 }
 
 /// An editor creates a file that everybody can read. Its owner and its group keep their rights.

@@ -4,6 +4,7 @@
 //! have no passwords.
 
 use super::{Objects, of_resource};
+use skiff_base::names::shortened;
 use skiff_security::node_password::{NAMESPACE, secret_names};
 
 const LISTED_MAX: usize = 10;
@@ -18,10 +19,7 @@ pub fn check(objects: &Objects, own: &str) -> Option<String> {
         return None;
     }
 
-    let mut listed = without[..without.len().min(LISTED_MAX)].join(", ");
-    if without.len() > LISTED_MAX {
-        listed += &format!(" and {} more", without.len() - LISTED_MAX);
-    }
+    let listed = shortened(&without, LISTED_MAX);
     Some(format!(
         "these nodes have no password: {listed}. Keep the kubelet's client certificate on each until skiff has joined \
          there, or join it with the server token"

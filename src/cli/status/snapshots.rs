@@ -1,16 +1,14 @@
 //! The problem of a destination that is ahead of its cluster. Pure.
 
 use super::report::Problem;
+use skiff_base::names::shortened;
 
 const NAMED_MAX: usize = 8;
 
 /// `snapshots` have changes that the cluster lacks, and the newest comes first.
 pub fn diverged(snapshots: &[String]) -> Option<Problem> {
     let newest = snapshots.first()?;
-    let mut names = snapshots[..snapshots.len().min(NAMED_MAX)].join(", ");
-    if snapshots.len() > NAMED_MAX {
-        names += &format!(" and {} more", snapshots.len() - NAMED_MAX);
-    }
+    let names = shortened(snapshots, NAMED_MAX);
 
     let message = format!(
         "the destination has snapshots with changes that this cluster lacks, because a copy of the cluster has run, \

@@ -7,6 +7,7 @@ use std::path::Path;
 use super::report::Problem;
 use skiff_backup::repositories::{Destination, VolumeBackupConfig};
 use skiff_base::mounts::{self, Mount};
+use skiff_base::names::shortened;
 use skiff_client::volumes::local::named_node;
 use skiff_client::volumes::{Claim, Volume};
 use skiff_object::Timestamp;
@@ -88,11 +89,7 @@ fn not_backed_up<'a>(claims: impl Iterator<Item = &'a Claim>, lack: &str, remedy
     claims.sort_by_key(|claim| claim.key());
     let first = claims.first()?;
 
-    let names = claims.iter().take(NAMES_MAX).map(|claim| format!("{}/{}", claim.namespace(), claim.name()));
-    let mut names = Vec::from_iter(names).join(", ");
-    if claims.len() > NAMES_MAX {
-        names += &format!(" and {} more", claims.len() - NAMES_MAX);
-    }
+    let names = shortened(claims.iter().map(|claim| format!("{}/{}", claim.namespace(), claim.name())), NAMES_MAX);
     let message = format!("backups {lack}, so the data of these claims is not backed up to another machine: {names}");
     let remedy = format!(
         "{remedy} If a claim needs no backup, say so as in `skiff kubectl -n {} annotate pvc {} {SCHEDULE}=never`.",

@@ -20,6 +20,7 @@ pub mod locks;
 pub mod memory;
 pub mod metrics;
 pub mod mounts;
+pub mod names;
 pub mod platform;
 pub mod problems;
 pub mod process_stat;

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
 use skiff_object::{Status, User};
-use skiff_security::pki::SERVER_USER;
+use skiff_security::pki::{PROXY_USER, SERVER_USER};
 use skiff_transport::listener::{Class, Place, Source};
 
 use super::authn::ANONYMOUS;
@@ -45,7 +45,7 @@ impl Peer {
             return;
         };
         // All agents watch policies as this one user.
-        let is_member = is_node(user) || [SERVER_USER, "system:kube-proxy"].contains(&user.name.as_str());
+        let is_member = is_node(user) || [SERVER_USER, PROXY_USER].contains(&user.name.as_str());
         place.identify(if is_member { Class::Member } else { Class::User }, Source::Account(party(user).into()));
     }
 }

@@ -35,7 +35,7 @@ use super::router;
 use super::streams::{self, Streams};
 use skiff_base::service::Scope;
 use skiff_object::User;
-use skiff_security::pki::SERVER_USER;
+use skiff_security::pki::{PROXY_USER, SERVER_USER};
 use skiff_transport::listener::{Backlog, Budget, Limits, Metered, Place, rarely};
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -239,7 +239,7 @@ impl Listener {
         let is_of_node = user.as_ref().is_some_and(|user| is_node(user));
         let ping_interval = match user {
             _ if is_of_node => NODE_PING_INTERVAL,
-            Some(user) if user.name == "system:kube-proxy" => PROXY_PING_INTERVAL,
+            Some(user) if user.name == PROXY_USER => PROXY_PING_INTERVAL,
             _ => PING_INTERVAL,
         };
         let connection =

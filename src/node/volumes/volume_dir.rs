@@ -52,7 +52,8 @@ impl VolumeDir {
     pub fn at(path: &Path) -> io::Result<Self> {
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         let id = id_of(path);
-        let (draft, trash) = (format!(".copy-{id}"), format!(".erase-{id}"));
+        let draft = format!(".copy-{id}");
+        let trash = format!(".erase-{id}");
         let in_place = Self { parent: parent_of(path)?, links: None, name: name.into(), draft, trash };
 
         match closed::private_in(&in_place.parent)? {

@@ -1,13 +1,10 @@
 //! Names the HelmCharts that can be neither upgraded nor uninstalled, because their namespaces have tenants.
 
-use std::path::Path;
-
 use anyhow::Result;
 
 use super::Finding;
-use super::policies::{ANSWER_LIMIT, client, kubeconfig_of};
-use super::traefik::list;
-use skiff_client::Snapshot;
+use super::running::{ask, kubeconfig_of, list};
+use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
 use skiff_config::components::HELM_CONTROLLER;
 use skiff_controllers::helm::{CHART, tenants};
@@ -17,8 +14,7 @@ use skiff_object::kind::{CLUSTER_ROLE, ROLE, ROLE_BINDING};
 pub async fn check(config: &ServerConfig) -> Vec<Finding> {
     let kubeconfig = kubeconfig_of(config).filter(|_| config.components.has(&HELM_CONTROLLER));
     let Some(kubeconfig) = kubeconfig else { return Vec::new() };
-    let reading = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig));
-    match reading.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+    match ask(&kubeconfig, read).await {
         Ok(cluster) => {
             let warning = |(chart, why)| Finding::Warning(format!("the HelmChart {chart} runs no Job, since {why}"));
             tenants::objections(&cluster).into_iter().map(warning).collect()
@@ -27,11 +23,10 @@ pub async fn check(config: &ServerConfig) -> Vec<Finding> {
     }
 }
 
-async fn read(kubeconfig: &Path) -> Result<Snapshot> {
-    let client = client(kubeconfig).await?;
-    let mut objects = list(&client, vec![&CHART], "").await?;
+async fn read(client: &Client) -> Result<Snapshot> {
+    let mut objects = list(client, vec![&CHART], "").await?;
     if !objects.is_empty() {
-        objects.extend(list(&client, vec![&ROLE_BINDING, &ROLE, &CLUSTER_ROLE], "").await?);
+        objects.extend(list(client, vec![&ROLE_BINDING, &ROLE, &CLUSTER_ROLE], "").await?);
     }
     Ok(Snapshot::of(objects, Timestamp::UNIX_EPOCH))
 }

@@ -10,6 +10,7 @@ mod machine;
 mod policies;
 mod ports;
 mod reach;
+mod running;
 mod traefik;
 mod versions;
 

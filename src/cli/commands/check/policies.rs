@@ -3,24 +3,20 @@
 //! Up to version 0.4.0, no policy applied to the services of a pod's own node, so such pods may work until the upgrade.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Result;
 
 use super::Finding;
-use skiff_admin as admin;
+use super::running::{ask, kubeconfig_of};
+use skiff_base::names::shortened;
 use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
 use skiff_network::policy::services::{self, API_SERVICE, Dns};
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, POD, SERVICE};
 use skiff_object::view::{NetworkPolicy, Pod, Service};
-use skiff_object::{Options, Timestamp, TreePath, User};
+use skiff_object::{Options, Timestamp, TreePath};
 use skiff_settings::Backend;
-use skiff_status::Process;
 
-pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const PODS_NAMED_MAX: usize = 200;
 const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
@@ -32,8 +28,7 @@ pub async fn check(config: &ServerConfig) -> Vec<Finding> {
     }
 
     let Some(kubeconfig) = kubeconfig_of(config) else { return Vec::new() };
-    let reading = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig));
-    match reading.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+    match ask(&kubeconfig, read).await {
         Ok(cluster) => {
             let dns = Dns { ips: built_in_dns(&cluster), cluster_cidrs: network.cluster_cidrs.clone() };
             findings(&cluster, &dns)
@@ -42,21 +37,8 @@ pub async fn check(config: &ServerConfig) -> Vec<Finding> {
     }
 }
 
-/// Returns `None` before the first start.
-pub fn kubeconfig_of(config: &ServerConfig) -> Option<PathBuf> {
-    // The running server may have flags that this command was not given.
-    let running = Process::read(&config.data_dir).ok().flatten().filter(Process::is_running);
-    let kubeconfig = running.and_then(|process| process.kubeconfig).unwrap_or_else(|| config.kubeconfig.clone());
-    Some(kubeconfig).filter(|path| path.exists())
-}
-
-pub async fn client(kubeconfig: &Path) -> Result<Client> {
-    Ok(Client::new(Arc::new(admin::connect(kubeconfig).await?), User::named(admin::USER, &[]), "skiff-check"))
-}
-
 /// Reads pods only in the namespaces that have an egress policy.
-async fn read(kubeconfig: &Path) -> Result<Snapshot> {
-    let client = client(kubeconfig).await?;
+async fn read(client: &Client) -> Result<Snapshot> {
     let mut objects = client.list(&NETWORK_POLICY, "", Options::default()).await?.items;
 
     let of_egress =
@@ -113,10 +95,7 @@ fn warning(service: &str, pods: &[String], remedy: &str) -> Option<Finding> {
     if pods.is_empty() {
         return None;
     }
-    let mut names = pods[..pods.len().min(PODS_NAMED_MAX)].join(", ");
-    if pods.len() > PODS_NAMED_MAX {
-        names += &format!(" and {} more", pods.len() - PODS_NAMED_MAX);
-    }
+    let names = shortened(pods, PODS_NAMED_MAX);
     Some(Finding::Warning(format!(
         "NetworkPolicies keep these pods from {service}, also on their own node, which skiff 0.4.0 and earlier let \
          them reach: {names}; if they need it, {remedy}"

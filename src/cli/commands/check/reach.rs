@@ -4,20 +4,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use anyhow::Result;
-
 use super::Finding;
-use super::policies::{ANSWER_LIMIT, client, kubeconfig_of};
+use super::running::{ask, kubeconfig_of, nodes};
 use skiff_base::error::ErrorChain;
+use skiff_base::names::shortened;
 use skiff_base::service::Scope;
 use skiff_base::version::Release;
-use skiff_client::ObjectView;
 use skiff_config::{NodeConfig, ServerConfig};
 use skiff_network::boundary::strangers::{self, Strangers};
 use skiff_network::overlay::exposure;
-use skiff_object::Options;
-use skiff_object::kind::NODE;
-use skiff_object::view::Node;
 use skiff_settings::{Backend, NetworkConfig};
 use skiff_status::Process;
 
@@ -30,7 +25,8 @@ pub async fn of_strangers(data_dir: &Path, node: &NodeConfig, network: &NetworkC
         return Vec::new();
     }
 
-    let (network, node) = (network.clone(), node.clone());
+    let network = network.clone();
+    let node = node.clone();
     let finding = Scope::blocking(move || strangers::find(&network, &node.ips, &node.admitted_networks));
     let Strangers { visitors, routed } = match finding.await {
         Ok(strangers) => strangers,
@@ -62,7 +58,7 @@ pub async fn of_strangers(data_dir: &Path, node: &NodeConfig, network: &NetworkC
 pub async fn of_public_nodes(config: &ServerConfig) -> Option<Finding> {
     let kubeconfig = kubeconfig_of(config).filter(|_| config.network.needs_private_addresses)?;
     // The other checks report a server that does not answer.
-    let nodes = tokio::time::timeout(ANSWER_LIMIT, nodes(&kubeconfig)).await.ok()?.ok()?;
+    let nodes = ask(&kubeconfig, nodes).await.ok()?;
     let public = nodes.iter().filter_map(exposure::public_endpoint).collect();
     let addresses = named(&public).filter(|_| nodes.len() > 1)?;
 
@@ -74,17 +70,10 @@ pub async fn of_public_nodes(config: &ServerConfig) -> Option<Finding> {
     Some(if is_upgrade { Finding::Error(text) } else { Finding::Warning(text) })
 }
 
-async fn nodes(kubeconfig: &Path) -> Result<Vec<ObjectView<Node>>> {
-    let nodes = client(kubeconfig).await?.list(&NODE, "", Options::default()).await?.items;
-    Ok(nodes.iter().filter_map(ObjectView::new).collect())
-}
-
 fn is_older(version: &str) -> bool {
     Release::of(version).is_some_and(|release| release < Release::CURRENT)
 }
 
 fn named(machines: &BTreeSet<IpAddr>) -> Option<String> {
-    let names = Vec::from_iter(machines.iter().take(MACHINES_NAMED_MAX).map(IpAddr::to_string)).join(", ");
-    let more = if machines.len() > MACHINES_NAMED_MAX { " and more" } else { "" };
-    (!machines.is_empty()).then(|| names + more)
+    (!machines.is_empty()).then(|| shortened(machines, MACHINES_NAMED_MAX))
 }

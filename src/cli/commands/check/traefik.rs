@@ -1,12 +1,10 @@
 //! Names the routes of Traefik that the built-in ingress leaves unserved until somebody agrees, and the values of its
 //! chart that will restrict more after an upgrade.
 
-use std::path::Path;
-
 use anyhow::Result;
 
 use super::Finding;
-use super::policies::{ANSWER_LIMIT, client, kubeconfig_of};
+use super::running::{ask, kubeconfig_of, list};
 use skiff_client::{Client, Snapshot};
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
@@ -14,14 +12,13 @@ use skiff_ingress::traefik::{
     CHART_CONFIG, CHART_NAMESPACE, CLASS, INSTALLATION_KINDS, Restrictions, held_routes, new_restrictions, route_kinds,
 };
 use skiff_object::kind::{INGRESS_CLASS, SECRET};
-use skiff_object::{Kind, ObjectRef, Options, Reason, Timestamp, TreePath};
+use skiff_object::{Timestamp, TreePath};
 
 const ROUTES_NAMED_MAX: usize = 500;
 
 pub async fn check(config: &ServerConfig) -> Vec<Finding> {
     let Some(kubeconfig) = kubeconfig_of(config).filter(|_| config.components.has(&TRAEFIK)) else { return Vec::new() };
-    let reading = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig));
-    let cluster = match reading.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+    let cluster = match ask(&kubeconfig, read).await {
         Ok(cluster) => cluster,
         Err(error) => return vec![Finding::Warning(format!("cannot ask the server for Traefik's routes: {error:#}"))],
     };
@@ -48,31 +45,17 @@ fn held(cluster: &Snapshot) -> Option<Finding> {
 }
 
 /// Reads the workloads only in a cluster that has routes.
-async fn read(kubeconfig: &Path) -> Result<Snapshot> {
-    let client = client(kubeconfig).await?;
-    let mut objects = list(&client, route_kinds().collect(), "").await?;
+async fn read(client: &Client) -> Result<Snapshot> {
+    let mut objects = list(client, route_kinds().collect(), "").await?;
     if !objects.is_empty() {
-        objects.extend(list(&client, INSTALLATION_KINDS.to_vec(), "").await?);
+        objects.extend(list(client, INSTALLATION_KINDS.to_vec(), "").await?);
     }
-    objects.extend(list(&client, vec![&INGRESS_CLASS], "").await?);
+    objects.extend(list(client, vec![&INGRESS_CLASS], "").await?);
 
-    let configs = list(&client, vec![&CHART_CONFIG], CHART_NAMESPACE).await?;
+    let configs = list(client, vec![&CHART_CONFIG], CHART_NAMESPACE).await?;
     if configs.iter().any(|config| !config.tree().items("spec.valuesSecrets").is_empty()) {
-        objects.extend(list(&client, vec![&SECRET], CHART_NAMESPACE).await?);
+        objects.extend(list(client, vec![&SECRET], CHART_NAMESPACE).await?);
     }
     objects.extend(configs);
     Ok(Snapshot::of(objects, Timestamp::UNIX_EPOCH))
-}
-
-pub async fn list(client: &Client, kinds: Vec<&Kind>, namespace: &str) -> Result<Vec<ObjectRef>> {
-    let mut objects = Vec::new();
-    for kind in kinds {
-        match client.list(kind, namespace, Options::default()).await {
-            Ok(list) => objects.extend(list.items),
-            // For a group that it lacks, a server answers in plain text, which has no reason.
-            Err(status) if status.code() == Reason::NotFound.code() => (),
-            Err(status) => return Err(status.into()),
-        }
-    }
-    Ok(objects)
 }

@@ -7,16 +7,15 @@ use anyhow::Result;
 use http::Method;
 
 use super::Finding;
-use super::policies::{ANSWER_LIMIT, client, kubeconfig_of};
+use super::running::{ask, kubeconfig_of, nodes};
 use skiff_admin as admin;
+use skiff_base::names::shortened;
 use skiff_base::version::{Release, Skew};
+use skiff_client::Client;
 use skiff_cluster::cluster::{MEMBERS, MemberView};
 use skiff_cluster::join::agent::probe;
 use skiff_config::ServerConfig;
 use skiff_config::values::ServerUrl;
-use skiff_object::Options;
-use skiff_object::kind::NODE;
-use skiff_object::view::Node;
 
 const MACHINES_NAMED_MAX: usize = 10;
 
@@ -30,16 +29,16 @@ pub async fn of_server(config: &ServerConfig) -> Option<Finding> {
     if config.witness {
         return of_follower(config.server.as_ref()?).await;
     }
+    let kubeconfig = kubeconfig_of(config)?;
     // The other checks report a server that does not answer.
-    let mut versions = tokio::time::timeout(ANSWER_LIMIT, read(&kubeconfig_of(config)?)).await.ok()?.ok()?;
+    let mut versions = ask(&kubeconfig, async |client| read(client, &kubeconfig).await).await.ok()?;
     if versions.remove(&config.node.name).and_then(|own| Release::of(&own)) == Some(Release::CURRENT) {
         return None;
     }
 
     versions.retain(|_, version| Skew::with_version(version).is_some());
     let skew = versions.values().find_map(|version| Skew::with_version(version))?;
-    let names = Vec::from_iter(versions.into_keys().take(MACHINES_NAMED_MAX));
-    Some(refusal(&names.join(", "), skew))
+    Some(refusal(&shortened(versions.keys(), MACHINES_NAMED_MAX), skew))
 }
 
 fn refusal(others: &str, skew: Skew) -> Finding {
@@ -50,11 +49,9 @@ fn refusal(others: &str, skew: Skew) -> Finding {
 }
 
 /// Returns the versions of all nodes and members, by name.
-async fn read(kubeconfig: &Path) -> Result<BTreeMap<String, String>> {
-    let client = client(kubeconfig).await?;
-    let nodes = client.list(&NODE, "", Options::default()).await?.items;
-    let of_nodes =
-        nodes.iter().map(|it| (it.key().name().to_owned(), it.view::<Node>().status.node_info.kubelet_version.clone()));
+async fn read(client: &Client, kubeconfig: &Path) -> Result<BTreeMap<String, String>> {
+    let nodes = nodes(client).await?;
+    let of_nodes = nodes.iter().map(|node| (node.name().to_owned(), node.status.node_info.kubelet_version.clone()));
 
     // The first release has no members.
     let answer = admin::exchange(kubeconfig, Method::GET, MEMBERS, Default::default()).await?;

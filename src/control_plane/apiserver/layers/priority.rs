@@ -15,6 +15,7 @@ use crate::request::RequestLine;
 use crate::route::load_of;
 use skiff_object::Target;
 use skiff_object::node_sync::SYNC;
+use skiff_security::pki::PROXY_USER;
 
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
@@ -48,7 +49,7 @@ async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Cla
     let (line, user) = (&progress.line, progress.user());
     let requester = || match &user {
         user if user.in_group(MASTERS) => Requester::Admin,
-        user if is_node(user) || user.name == "system:kube-proxy" => Requester::Node,
+        user if is_node(user) || user.name == PROXY_USER => Requester::Node,
         _ => Requester::Other,
     };
     if load == Load::LongRunning && !line.is_watch() {

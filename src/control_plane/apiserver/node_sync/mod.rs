@@ -13,8 +13,7 @@ use skiff_object::kind::{CONFIG_MAP, NODE, POD, SECRET};
 use skiff_object::node_sync::{DIGEST, Delta, SINCE, SYNC, Synced, differs_for_others};
 use skiff_object::tree::json;
 use skiff_object::{Event, List, ObjectRef, Revision, Status};
-
-const PROXY_USER: &str = "system:kube-proxy";
+use skiff_security::pki::PROXY_USER;
 
 /// Returns the JSON of the object's name, its revision and the annotation `name`.
 pub fn with_only_annotation(object: &ObjectRef, name: &str) -> Vec<u8> {

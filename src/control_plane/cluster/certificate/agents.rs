@@ -5,6 +5,7 @@
 
 use crate::join::name_claim::NodeState;
 use crate::join::server::node_state;
+use skiff_base::names::shortened;
 use skiff_client::Client;
 use skiff_object::kind::{NODE, SECRET};
 use skiff_object::tree::json;
@@ -64,11 +65,7 @@ fn agents_with(state: &State, is_wanted: impl Fn(&ObjectRef) -> bool) -> Option<
     let workers = state.range(&nodes).filter(|node| node_state(Some(node)) == NodeState::Worker);
     let names: Vec<&str> = workers.map(|node| node.key().name()).filter(has_password).collect();
 
-    match names.len() {
-        0 => None,
-        1..=NAMES_MAX => Some(names.join(", ")),
-        count => Some(format!("{} and {} more", names[..NAMES_MAX].join(", "), count - NAMES_MAX)),
-    }
+    (!names.is_empty()).then(|| shortened(names, NAMES_MAX))
 }
 
 fn password_key(node: &str) -> Key {

@@ -16,7 +16,7 @@ use http::header;
 use http_body_util::Full;
 use serde::{Deserialize, Serialize};
 
-use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER, predecessor};
+use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, predecessor};
 use crate::settings::AgentSettings;
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
@@ -28,6 +28,7 @@ use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
 use skiff_object::{Reason, Status, Timestamp, User, kind};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
+use skiff_security::pki::PROXY_USER;
 use skiff_security::pki::{FORMER_HASHES, node_client};
 use skiff_security::{Identity, ca, random_bytes, tls, x509};
 use skiff_settings::{NetworkConfig, ServerUrl};

@@ -36,9 +36,6 @@ const NODE: &str = "/v1-skiff/node";
 /// For a process that runs no kubelet yet. Servers of 0.5 would refuse a new field.
 const NODE_AT_START: &str = "/v1-skiff/node?starting";
 
-/// User name of the service proxy.
-pub const PROXY_USER: &str = "system:kube-proxy";
-
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct JoinRequest {

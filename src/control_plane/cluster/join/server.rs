@@ -14,7 +14,7 @@ use http::{HeaderMap, Method, Uri, header};
 use super::api_names::ApiNames;
 use super::name_claim::{Grant, NameClaim, NodeState, Password, Refusal, Token, decide_for_server};
 use super::passwords::StoredPassword;
-use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROOF, PROXY_USER};
+use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROOF};
 use crate::certificate::agents;
 use crate::certificate_manager;
 use crate::cluster::{ClusterServer, JoinServerRequest, SERVER, parse_body};
@@ -32,6 +32,7 @@ use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp, User};
 use skiff_security::ca::{Authority, LEAF_LIFETIME, Subject};
 use skiff_security::join::JoinToken;
 use skiff_security::join_proof::Challenge;
+use skiff_security::pki::PROXY_USER;
 use skiff_security::pki::{Pki, node_client, node_server};
 use skiff_settings::NetworkConfig;
 

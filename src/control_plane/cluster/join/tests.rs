@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::agent::{JoinError, certificates, join, renew};
-use super::{JoinRequest, JoinResponse, PROXY_USER};
+use super::{JoinRequest, JoinResponse};
 use crate::certificate_manager::test_server::{Join, TestServer, after, get, now_secs};
 use crate::certificate_manager::{AgentCertificates, CertificateSet};
 use crate::testing::{agent, network};
 use skiff_base::service::Scope;
 use skiff_security::ca::{LEAF_LIFETIME, Subject};
 use skiff_security::join::JoinToken;
+use skiff_security::pki::PROXY_USER;
 use skiff_security::pki::{Pki, node_client, node_server};
 use skiff_security::rotation;
 use skiff_settings::NetworkConfig;

@@ -25,7 +25,8 @@ pub(super) async fn run(run: &Run<'_>, job: &CompareJob) -> Result<JobState, Job
     let (mut comparison, _) = repository.visit_entries(&snapshot, state, add).await?;
 
     while let Some(Entry { path, .. }) = comparison.next_grown() {
-        let (source, name) = (source.clone(), path.clone());
+        let source = source.clone();
+        let name = path.clone();
         let read = move |saved: &mut dyn BufRead| begins_with(&mut source.dir().open_file(name)?, saved);
         if !repository.read_file(&snapshot, &path, read).await? {
             comparison.note(Difference::Rewritten, &path);

@@ -92,7 +92,8 @@ impl Command {
     async fn start_with_pipes(self) -> Result<(Process, Pipes), ExecError> {
         let Self { mut tasks, request, dir } = self;
         let (pipes, stdin_reader) = open(&dir).map_err(|source| ExecError::Pipes { dir, source })?;
-        let (container, id) = (request.container_id.clone(), request.exec_id.clone());
+        let container = request.container_id.clone();
+        let id = request.exec_id.clone();
         in_time(tasks.exec(in_namespace(request))).await?;
 
         let mut process = Process { tasks, container, id, _stdin_reader: stdin_reader };
