@@ -237,9 +237,8 @@ impl Server {
                 let may_lose_input = wanted.stdin && !wanted.tty && self.ctx.has_containerd();
                 if may_lose_input && streams::has_current_protocol(request.headers()) {
                     let own = Command::prepare(cri.channel(), &self.ctx.paths.run, &id, &command).await;
-                    if let Some(own) = own.map_err(|error| Failure::internal(error.to_string()))? {
-                        return streams::exec_with_input(&self.scope, credential.clone(), request, own, wanted);
-                    }
+                    let own = own.map_err(|error| Failure::internal(error.to_string()))?;
+                    return streams::exec_with_input(&self.scope, credential.clone(), request, own, wanted);
                 }
                 let url =
                     cri.exec(&id, command, wanted.tty, wanted.stdin, wanted.stdout, stderr).await.map_err(internal)?;

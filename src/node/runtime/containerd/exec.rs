@@ -28,6 +28,11 @@ pub enum ExecError {
     Runtime(#[from] Status),
     #[error("containerd's record of the container describes no process")]
     NoProcess,
+    #[error(
+        "the runtime's socket offers only CRI, through which containerd can lose the input of a command: give \
+         --container-runtime-endpoint the socket of containerd itself"
+    )]
+    OnlyCri,
     #[error("cannot create the pipes of the command in {}", dir.display())]
     Pipes { dir: PathBuf, source: io::Error },
 }
@@ -57,16 +62,15 @@ pub struct Process {
 }
 
 impl Command {
-    /// Returns `None` behind a proxy that offers only CRI.
     pub async fn prepare(
         channel: Channel,
         run_dir: &Path,
         container: &str,
         arguments: &[String],
-    ) -> Result<Option<Self>, ExecError> {
+    ) -> Result<Self, ExecError> {
         let get = in_namespace(api::GetContainerRequest { id: container.into() });
         let record = match in_time(ContainersClient::new(channel.clone()).get(get)).await {
-            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+            Err(status) if status.code() == Code::Unimplemented => return Err(ExecError::OnlyCri),
             answer => answer?.into_inner().container,
         };
         let mut spec = record.and_then(|container| container.spec).ok_or(ExecError::NoProcess)?;
@@ -79,7 +83,7 @@ impl Command {
         let container_id = container.into();
         let request =
             api::ExecProcessRequest { container_id, exec_id, spec: Some(spec), terminal: false, stdin, stdout, stderr };
-        Ok(Some(Self { tasks: TasksClient::new(channel), request, dir }))
+        Ok(Self { tasks: TasksClient::new(channel), request, dir })
     }
 
     pub async fn start(self) -> Result<(Process, Pipes), ExecError> {
