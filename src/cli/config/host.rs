@@ -92,8 +92,19 @@ pub struct Locations {
     pub has_node: bool,
     /// With `--flannel-backend none`, no node is Ready before somebody installs a CNI plugin.
     pub needs_cni_plugin: bool,
+    /// A setting names a place for volumes, snapshots or backups, which are of little use without the data directory.
+    pub has_data_elsewhere: bool,
 }
 
+/// Also under the names of k3s.
+const PLACES_OF_DATA: [&str; 6] = [
+    "default-local-storage-path",
+    "etcd-s3-bucket",
+    "etcd-snapshot-dir",
+    "s3-bucket",
+    "snapshot-dir",
+    "volume-backups",
+];
 /// Matches no flag in [`flag_value`].
 const NO_SHORT_FLAG: char = '-';
 
@@ -123,7 +134,13 @@ impl Locations {
             value.is_some_and(|value| boolean(name, value).unwrap_or(false))
         };
 
+        let is_set = |long: &&str| {
+            let variable = format!("SKIFF_{}", long.to_uppercase().replace('-', "_"));
+            given(long, NO_SHORT_FLAG, &variable).or(in_files(long)).is_some()
+        };
+
         Ok(Self {
+            has_data_elsewhere: PLACES_OF_DATA.iter().any(is_set),
             kubeconfig: kubeconfig.map_or_else(|| default_kubeconfig(Path::new(data_dir)), PathBuf::from),
             // Spelled as the server does, since the names of a node contain a digest of it.
             data_dir: std::path::absolute(data_dir)?,
@@ -137,6 +154,7 @@ impl Locations {
     /// For a directory whose settings are not known.
     pub fn in_dir(data_dir: PathBuf) -> Self {
         Self {
+            has_data_elsewhere: true,
             kubeconfig: default_kubeconfig(&data_dir),
             data_dir,
             config_file: None,

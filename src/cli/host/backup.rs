@@ -106,7 +106,8 @@ impl Installation {
 
     /// `former_binary` is the one that the service has run, for a layout that has none yet.
     pub(crate) fn save(&self, backup: &Path, former_binary: Option<&Path>) -> io::Result<()> {
-        fs::create_dir(backup)?;
+        // The unit of an earlier release may have a token.
+        fs::DirBuilder::new().mode(0o700).create(backup)?;
         if let Some(binary) = former_binary.filter(|_| !self.layout.binary().is_file()) {
             duplicate(binary, &backup.join("skiff"))?;
         }

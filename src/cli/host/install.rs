@@ -61,7 +61,8 @@ pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Re
 
     let replaced = attempt.replace_files(&options, former_binary.as_deref(), || {
         let written = install_programs(&options, &service.layout, &binary)
-            .and_then(|()| write_service(init, &options, &request, &data_dir))
+            .and_then(|()| write_service(init, &options, &request))
+            .and_then(|()| write_scripts(service, &data_dir))
             .and_then(|()| enable(init, &options, service));
         written.context(CANNOT_WRITE)
     });
@@ -103,11 +104,9 @@ fn run_plan_step(init: InitSystem, options: &Options, service: &Service, step: P
     let installation = installation_of(init, options, service, locations);
     let mut attempt = begin(&installation, &staging, Some(&service.layout.binary()), &binary);
     attempt.replace_files(options, None, || {
-        let written = install_programs(options, &service.layout, &binary).and_then(|()| match &hiding {
-            Some(request) => write_service(init, options, request, &data_dir),
-            None if has_scripts(service) => write_scripts(service, &data_dir),
-            None => Ok(()),
-        });
+        let written = install_programs(options, &service.layout, &binary)
+            .and_then(|()| hiding.iter().try_for_each(|request| write_service(init, options, request)))
+            .and_then(|()| if has_scripts(service) { write_scripts(service, &data_dir) } else { Ok(()) });
         written.context(CANNOT_WRITE)
     })?;
     activate(&attempt, options)
@@ -252,14 +251,13 @@ fn install_programs(options: &Options, layout: &Layout, staged: &Path) -> Result
     }
 }
 
-fn write_service(init: InitSystem, options: &Options, request: &Request, data_dir: &Path) -> Result<()> {
+fn write_service(init: InitSystem, options: &Options, request: &Request) -> Result<()> {
     let service = &request.service;
     let files = service.files();
     fs::create_dir_all(ETC_DIR).with_context(|| format!("cannot create {ETC_DIR}"))?;
 
     write_upgrade_source(options, request)?;
     write_environment(options, request)?;
-    write_scripts(service, data_dir)?;
 
     if init.has_units() {
         // An image may not have it yet.

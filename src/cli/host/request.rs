@@ -183,8 +183,9 @@ fn hide_secrets(flags: &mut Vec<String>, variables: &mut Variables) -> Result<()
 
 /// Earlier releases wrote secrets into the unit. Returns whether any has become a variable.
 pub fn hide_installed_secrets(service: &mut Service) -> bool {
-    // A unit with systemd's variables or specifiers is an administrator's.
-    if service.unit_arguments().contains(['$', '%']) || service.layout.is_of_package() {
+    // A unit with systemd's variables or specifiers is an administrator's. Doubled signs stand for themselves.
+    let is_expanded = service.unit_arguments().replace("%%", "").replace("$$", "").contains(['$', '%']);
+    if is_expanded || service.layout.is_of_package() {
         return false;
     }
 

@@ -91,7 +91,9 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
 
 fn has_volumes_or_snapshots(locations: &Locations) -> bool {
     let has_entries = |folder: &Path| !entries(&locations.data_dir.join(folder)).is_empty();
-    has_entries(Folder::Storage.path()) || has_entries(&Folder::Server.path().join("snapshots"))
+    locations.has_data_elsewhere
+        || has_entries(Folder::Storage.path())
+        || has_entries(&Folder::Server.path().join("snapshots"))
 }
 
 fn confirm(target: &Target, mut input: impl BufRead, mut output: impl Write) -> Result<()> {
@@ -227,6 +229,7 @@ mod tests {
             token_file: None,
             has_node: true,
             needs_cni_plugin: false,
+            has_data_elsewhere: false,
         };
         let target = Target { services: Vec::new(), locations: vec![at("/a"), at("/b")] };
         let is_confirmed = |answer: &str| {
