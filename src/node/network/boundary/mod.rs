@@ -169,7 +169,7 @@ impl Keeper {
 /// The names of the links that have a default route or the address of a node.
 fn uplinks(survey: &Survey, node_ips: &[IpAddr]) -> BTreeSet<String> {
     let of_node = survey.addresses.iter().filter(|own| node_ips.contains(&own.network.addr())).map(|own| own.link);
-    let links = survey.default_routes.iter().map(|route| route.link).chain(of_node);
+    let links = survey.default_routes.iter().map(|route| route.link).chain(survey.default_links.clone()).chain(of_node);
     links.filter_map(|link| nix::net::if_::if_indextoname(link).ok()?.into_string().ok()).collect()
 }
 

@@ -59,9 +59,9 @@ fn is_relevant(message: &RouteNetlinkMessage) -> bool {
             OwnAddress::of(address).is_some_and(|own| !own.is_floating)
         }
         RouteNetlinkMessage::DelRoute(route) => {
-            route.header.protocol == PROTOCOL || route.header.destination_prefix_length == 0
+            route.header.protocol == PROTOCOL || route.header.destination_prefix_length <= 1
         }
-        RouteNetlinkMessage::NewRoute(route) => route.header.destination_prefix_length == 0,
+        RouteNetlinkMessage::NewRoute(route) => route.header.destination_prefix_length <= 1,
         RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => {
             let name = link.attributes.iter().find_map(|attribute| match attribute {
                 LinkAttribute::IfName(name) => Some(name.as_str()),

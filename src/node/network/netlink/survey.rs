@@ -19,6 +19,8 @@ pub struct Survey {
     pub addresses: Vec<LocalAddress>,
     /// These are the default routes of the main table that have a next hop.
     pub default_routes: Vec<DefaultRoute>,
+    /// These links have a default route, or half of one, in any table. VPNs add such routes, mostly without a next hop.
+    pub default_links: Vec<u32>,
 }
 
 #[derive(Clone, Debug)]
@@ -100,7 +102,16 @@ async fn read(links: Links) -> Result<Survey, NetlinkError> {
 
     let of_message = |message| Some(default_routes_in(&message)).filter(|routes| !routes.is_empty());
     let default_routes = links.pick_routes(of_message).await?.into_iter().flatten().collect();
-    Ok(Survey { addresses, default_routes })
+    let default_links = links.pick_routes(|message| default_link_in(&message)).await?;
+    Ok(Survey { addresses, default_routes, default_links })
+}
+
+fn default_link_in(message: &RouteMessage) -> Option<u32> {
+    let is_default = message.header.kind == RouteType::Unicast && message.header.destination_prefix_length <= 1;
+    message.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::Oif(link) if is_default => Some(*link),
+        _ => None,
+    })
 }
 
 fn interface_flags() -> nix::Result<BTreeMap<String, InterfaceFlags>> {
