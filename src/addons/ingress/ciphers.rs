@@ -71,6 +71,11 @@ impl Excluded {
     pub fn admits(&self, negotiated: Negotiated) -> bool {
         avoids(&self.suites, negotiated.suite) && avoids(&self.groups, negotiated.group)
     }
+
+    /// Only refuses TLS 1.2, if all of its suites are excluded.
+    pub fn admits_version(&self, negotiated: Negotiated) -> bool {
+        self.suites.len() < SUITES.len() || avoids(&self.suites, negotiated.suite)
+    }
 }
 
 impl Negotiated {

@@ -320,7 +320,10 @@ impl Table {
         // The options of a host also cover its routes that name none, whatever name the handshake had.
         let passes = |session: &Session| {
             let mut all = self.tls_options_of(&route.rule).into_iter().chain(self.tls_options.named(host).next());
-            all.all(|options| options.admits(session.validation) && options.excluded.admits(session.negotiated))
+            // A rule that names no single host cannot choose the algorithms of the handshake, which come first.
+            let of_host = self.tls_options.named(host).next().or(self.default_tls_options.as_ref());
+            of_host.is_none_or(|options| options.excluded.admits(session.negotiated))
+                && all.all(|it| it.admits(session.validation) && it.excluded.admits_version(session.negotiated))
         };
         if !session.is_none_or(passes) {
             return Err(StatusCode::MISDIRECTED_REQUEST);
