@@ -279,7 +279,8 @@ fn erase_while(state: &Path, is_in_the_way: impl Fn(&Record) -> bool) -> io::Res
 fn is_released(state: &Path, record: &Record) -> bool {
     let file = file_of(state, record.path());
     let released_at = releases().get(&file).copied();
-    (record.deleted.is_some() || released_at.is_some_and(|time| time.elapsed() < RELEASE_LIFETIME)) && file.exists()
+    let is_deleted = record.deleted.is_some() && !deleted::is_spared(record);
+    (is_deleted || released_at.is_some_and(|time| time.elapsed() < RELEASE_LIFETIME)) && file.exists()
 }
 
 /// The caller holds the lock.

@@ -5,6 +5,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::{PRIVATE, is_link, is_of_root, private_in, update_link};
@@ -37,9 +38,13 @@ pub(super) fn former_name(parent: &Dir, name: &OsStr) -> Option<OsString> {
     (is_ours && !is_link(&parent.at(former).ok()?)).then(|| former.to_owned())
 }
 
-/// Does nothing while the new name is taken, as by a directory that has to follow its own link first.
+/// Does nothing while the new name is taken by a directory that has to follow its own link first.
 pub(super) fn follow(parent: &Dir, private: &Dir, link: &Renamed) -> io::Result<()> {
     let has = |name: &OsStr| io::Result::Ok(if_exists(fs::symlink_metadata(private.at(name)?))?.is_some());
+    if has(&link.former)? && has(&link.name)? && !all(parent)?.iter().any(|other| other.former == link.name) {
+        set_aside(parent, private, &link.name)?;
+    }
+
     match (has(&link.former)?, has(&link.name)?) {
         (true, false) => {
             fs::rename(private.at(&link.former)?, private.at(&link.name)?)?;
@@ -51,4 +56,13 @@ pub(super) fn follow(parent: &Dir, private: &Dir, link: &Renamed) -> io::Result<
     }
     fs::remove_file(parent.at(&link.name)?)?;
     update_link(parent, private, &link.name)
+}
+
+/// `rm -r` has removed only the link of this directory. Nothing proves that its files are unwanted.
+fn set_aside(parent: &Dir, private: &Dir, name: &OsStr) -> io::Result<()> {
+    let mut aside = name.to_owned();
+    aside.push(format!(".replaced-{}", fs::symlink_metadata(private.at(name)?)?.ino()));
+    fs::rename(private.at(name)?, private.at(&aside)?)?;
+    private.as_file().sync_all()?;
+    update_link(parent, private, &aside)
 }

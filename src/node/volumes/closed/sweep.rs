@@ -75,14 +75,24 @@ async fn sweep(ctx: &Context) -> Vec<(PathBuf, VolumeError)> {
         });
         for name in names {
             let alone = operations::lock(ctx, &path.with_file_name(&name)).await;
+            let state = state.clone();
             let settled = blocking(&path, move |path| {
                 let _alone = alone;
+                keep_if_link_is_gone(&state, &path.with_file_name(&name))?;
                 settle(&parent_of(path)?, &name)
             });
             errors.extend(settled.await.err().map(|error| (path.clone(), error)));
         }
     }
     errors
+}
+
+/// Root may have moved the link to another folder, in order to save an old directory.
+fn keep_if_link_is_gone(state: &Path, path: &Path) -> io::Result<()> {
+    match if_exists(std::fs::symlink_metadata(path))? {
+        Some(_) => Ok(()),
+        None => old_directories::keep_within(state, path),
+    }
 }
 
 /// Closes the parent of `path` if that is enough. Returns the entries that need a move, or a change of their link.

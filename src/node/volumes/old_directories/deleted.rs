@@ -3,24 +3,37 @@
 //! The deletion of its claim was the order to erase it. So the node does that by itself, when the day is over or the disk
 //! is short.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    KEPT_SECONDS, Record, erase, erase_while, file_of, forget, identity_at, is_short, lock, move_quota, read, records,
-    write,
+    FAULT_LIFETIME, KEPT_SECONDS, Record, erase, erase_while, file_of, forget, identity_at, is_short, lock, move_quota,
+    read, records, write,
 };
 use crate::disk::size_of;
 use crate::volume_dir::{VolumeDir, id_of};
 use crate::{blocking, mount_points, mounts};
+use skiff_base::health::Fault;
 use skiff_base::room;
 use skiff_object::{Tree, TreePath};
 use skiff_volume_api::mirror::{DeletedVolume, OldDirectory};
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
+/// This outlasts a change of the leader.
+const SPARED_FOR: Duration = Duration::from_secs(3_600);
+
+static DISPLACED: Fault = Fault::error(
+    "ClaimDataDisplaced",
+    "a restored claim does not have its own data",
+    "Stop the claim's pods, and move the later directory away. The claim then gets its own data back.",
+);
+/// When each directory was last wanted, by its hidden path.
+static SPARED: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Origin {
@@ -79,12 +92,35 @@ pub(crate) fn bring_back(state: &Path, path: &Path) -> io::Result<()> {
 
     let former = Path::new(&origin.path);
     if identity_at(former)?.is_some() {
+        spare(state, record, &origin)?;
         return Err(io::Error::other(format!("another directory is now at {}", former.display())));
     }
     VolumeDir::at(path)?.rename(former.file_name().ok_or(io::ErrorKind::InvalidInput)?)?;
     move_quota(state, path, former)?;
     mount_points::note(state, former);
     forget(state, &record)
+}
+
+/// Keeps a directory that is wanted but cannot have its path. The leader asks again for as long as it is wanted.
+fn spare(state: &Path, mut record: Record, origin: &Origin) -> io::Result<()> {
+    let claim = ["namespace", "name"].map(|field| origin.volume.text(&format!("spec.claimRef.{field}"))).join("/");
+    let former = PathBuf::from_iter(Path::new(&origin.path).components());
+    let cause = format!("{} is a later directory, and its own is {}", former.display(), record.directory.plain_path());
+    DISPLACED.raise_for(&claim, &cause, FAULT_LIFETIME);
+
+    SPARED.lock().insert(record.path().to_owned(), Instant::now());
+    if record.directory.seconds_left < KEPT_SECONDS {
+        record.directory.seconds_left = KEPT_SECONDS;
+        write(state, &record)?;
+    }
+    Ok(())
+}
+
+/// A short disk does not erase such a directory either.
+pub(super) fn is_spared(record: &Record) -> bool {
+    let mut spared = SPARED.lock();
+    spared.retain(|_, since| since.elapsed() < SPARED_FOR);
+    spared.contains_key(record.path())
 }
 
 pub(crate) async fn run(state: &Path) {
