@@ -25,7 +25,7 @@ use skiff_pod::sources::PullSecret;
 use skiff_pod::spec::{Container, NodePod};
 use skiff_runtime::images::auth::Credential;
 use skiff_runtime::images::records::{Access, Known, SecretRef};
-use skiff_runtime::images::{auth, peers, providers, pull, reference};
+use skiff_runtime::images::{auth, peers, progress, providers, pull, reference};
 use skiff_runtime::registries::ALIAS_DOMAIN;
 
 /// Shared by all workers of the node.
@@ -192,10 +192,12 @@ impl Images {
                 }
                 Ok(image)
             }
-            None => self.try_credentials(ctx, pod, name, sandbox).await,
+            None => tokio::select! {
+                pulled = self.try_credentials(ctx, pod, name, sandbox) => pulled,
+                why = Box::pin(progress::until_stalled(&ctx.images, turn)) => Err(why),
+            },
         };
         let ended = ctx.clock.elapsed();
-        drop(turn);
         match pulled {
             Ok(image) => {
                 self.failures.lock().forget(&key);

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
+use super::toml_text;
+
 /// skiff, its scripts and its clients find containerd by these.
 const FIXED: [&str; 3] = ["root", "state", "grpc.address"];
 
@@ -87,12 +89,12 @@ impl DropIns {
     }
 
     pub fn apply(self, config: String) -> Result<String, DropInError> {
-        if self.0.is_empty() {
+        if self.0.is_empty() && !toml_text::needs_care(&config) {
             return Ok(config);
         }
         let mut table: Table = config.parse()?;
         merge(&mut table, self.0);
-        Ok(format!("{}\n{table}", config.lines().next().unwrap_or_default()))
+        Ok(format!("{}\n{}", config.lines().next().unwrap_or_default(), toml_text::of(&table)))
     }
 }
 
@@ -119,7 +121,7 @@ mod tests {
     #[test]
     fn later_files_change_single_keys() {
         let files = [("2.TOML", "\u{feff}[cri]\r\nb = 3\r\n"), ("1.toml", "cri = {b = 2, c = 2}"), ("1.toml~", "?")];
-        assert_eq!(applied(&files).unwrap(), "# skiff\n[cri]\na = 1\nb = 3\nc = 2\n");
+        assert_eq!(applied(&files).unwrap(), "# skiff\n\n[cri]\na = 1\nb = 3\nc = 2\n");
     }
 
     #[test]

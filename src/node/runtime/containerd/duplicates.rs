@@ -34,7 +34,7 @@ pub fn config_without_cri(config: &str, paths: &Paths) -> Option<String> {
     table.remove("required_plugins");
     table.get_mut("disabled_plugins")?.as_array_mut()?.push(CRI_PLUGIN.into());
     *table.get_mut("grpc")?.get_mut("address")? = socket(paths).to_str()?.into();
-    Some(table.to_string())
+    Some(super::toml_text::of(&table))
 }
 
 /// Renames the duplicates through a `containerd` with that configuration, and ends it.

@@ -21,6 +21,7 @@ pub mod runtimes;
 pub mod selinux;
 pub mod shim;
 pub mod store;
+mod toml_text;
 pub(crate) mod unpack;
 pub mod view;
 

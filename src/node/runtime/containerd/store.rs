@@ -87,6 +87,12 @@ impl Store {
         request
     }
 
+    /// The bytes that have arrived of each blob that is incomplete.
+    pub async fn downloads(&self) -> Result<std::collections::BTreeMap<String, i64>, tonic::Status> {
+        let listed = self.content().list_statuses(in_namespace(api::ListStatusesRequest::default())).await?;
+        Ok(listed.into_inner().statuses.into_iter().map(|status| (status.r#ref, status.offset)).collect())
+    }
+
     fn content(&self) -> ContentClient<Channel> {
         ContentClient::new(self.channel.clone())
     }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::context::Context;
 use super::unpacking::Unpacking;
@@ -32,6 +33,9 @@ static NOT_IMPORTED: Fault = Fault::warning(
     "Replace or remove the file. The node's log has the error.",
 )
 .after_secs(30);
+
+/// Tells the node that its list of images is outdated.
+pub static IMPORTED: Notify = Notify::const_new();
 
 /// By file name.
 type State = BTreeMap<String, Imported>;
@@ -99,6 +103,7 @@ async fn import_all(ctx: &Context, dir: &Path) -> bool {
             Ok(images) => {
                 tracing::info!(file, ?images, "imported an image archive");
                 new.insert(file, Imported { stamp, images });
+                IMPORTED.notify_one();
             }
             // It is still being written, and inotify will report its end.
             Err(_) if stamp_of(ctx, &path) != Some(stamp) => (),

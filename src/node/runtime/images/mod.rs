@@ -8,6 +8,7 @@ pub mod folder;
 mod lists;
 mod naming;
 pub mod peers;
+pub mod progress;
 pub mod providers;
 pub mod pull;
 pub mod records;

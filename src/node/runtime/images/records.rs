@@ -139,6 +139,15 @@ impl PullRecords {
         Ok(if is_pulled { Known::Pulled(Access::default()) } else { Known::Preloaded })
     }
 
+    /// Leaves a preloaded image only its tags. The leader takes a digest as a sign that other nodes can pull the image.
+    pub fn hide_unpulled_digests(&self, images: &mut [Image]) {
+        for image in images.iter_mut().filter(|image| !image.repo_tags.is_empty()) {
+            if matches!(self.read(&image.id), Ok(None)) {
+                image.repo_digests.clear();
+            }
+        }
+    }
+
     /// Whether all pods may use the image. Pods spell names in several ways, so any spelling counts.
     pub fn is_public(&self, name: &Reference, id: &str) -> bool {
         let is_same = |other: &str| {
