@@ -117,6 +117,7 @@ VolumeMove:
       properties:
         claimName: *claimName
         nodeName: {type: string, maxLength: 253, pattern: '^([a-z0-9][-a-z0-9.]*)?$', description: Empty to have one chosen.}
+        nodePath: {type: string, maxLength: 4096, description: One of the target node's directories for volumes. Empty to have one chosen.}
         fromBackup: {type: boolean, description: 'Takes the data from a backup, since its node is gone or out of service.'}
         backupName: *backupName
     status: *relocationStatus

@@ -510,10 +510,10 @@ fn node(
         flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
     kubelet.heartbeat_interval = flags.failures.heartbeat_interval(kubelet.heartbeat_interval, given)?;
     Ok(NodeConfig {
-        name: match flags.node_name {
+        name: node_name::usable(match flags.node_name {
             Some(name) => name.0,
             None => node_name::choose(own_dir, warnings)?,
-        },
+        })?,
         cloud: flags.cloud.read(&flags.node_ip),
         has_fixed_ips: !flags.node_ip.is_empty(),
         ips: match flags.node_ip.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::values::DnsName;
@@ -10,6 +10,7 @@ use skiff_base::fs::{read_if_exists, write_atomic};
 
 /// In `server` or `agent`.
 const FILE: &str = "node-name.json";
+const NAME_BYTES_MAX: usize = 63;
 /// The first that exists tells a machine from its clones. Images often bring the last one along.
 const MACHINE_IDS: [&str; 3] = ["/sys/class/dmi/id/product_uuid", "/proc/device-tree/serial-number", "/etc/machine-id"];
 
@@ -61,6 +62,16 @@ pub(crate) fn choose(own_dir: &Path, warnings: &mut Vec<String>) -> Result<Strin
         Ok(name) => Ok(name.0),
         Err(why) => bail!("the host name {host_name:?} cannot be the node name: {why}; set --node-name"),
     }
+}
+
+/// The name becomes the label `kubernetes.io/hostname`, without which the API refuses the Node.
+pub(crate) fn usable(name: String) -> Result<String> {
+    ensure!(
+        name.len() <= NAME_BYTES_MAX,
+        "the node name {name} has {} characters, and may have {NAME_BYTES_MAX}; set a shorter --node-name",
+        name.len()
+    );
+    Ok(name)
 }
 
 /// A node has to start on a full disk too, so a failure is only logged.

@@ -21,7 +21,7 @@ pub enum VolumeCommand {
     Backup(BackupFlags),
     /// Replace the data of a volume with a backup
     Restore(RestoreFlags),
-    /// Move volumes to another node
+    /// Move volumes to another node, or to another disk of their node
     Move(MoveFlags),
     /// Bring back a claim that was deleted during the last day, with its data
     Undelete(UndeleteFlags),
@@ -116,6 +116,9 @@ pub struct MoveFlags {
     /// Target node [default: with --all-from, one that fits]
     #[arg(long, value_name = "NODE")]
     pub to: Option<DnsName>,
+    /// One of the target node's directories for volumes [default: one that the storage class allows]
+    #[arg(long, value_name = "DIR", requires = "to")]
+    pub path: Option<String>,
     /// All local volumes of this node
     #[arg(long, value_name = "NODE", conflicts_with = "claims")]
     pub all_from: Option<DnsName>,

@@ -122,6 +122,7 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
 
     let spec = MoveSpec {
         node_name: or_empty(flags.to.as_ref()),
+        node_path: flags.path.clone().unwrap_or_default(),
         from_backup: flags.from_backup,
         backup_name: or_empty(flags.backup.as_ref()),
         ..MoveSpec::default()

@@ -132,6 +132,9 @@ pub struct MoveSpec {
     pub claim_name: String,
     /// Empty to have one chosen.
     pub node_name: String,
+    /// One of the target node's directories for volumes. Empty to have one chosen.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node_path: String,
     /// Takes the data from a backup, since its node is gone or out of service.
     pub from_backup: bool,
     /// As in [`RestoreSpec`].

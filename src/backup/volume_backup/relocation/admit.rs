@@ -72,7 +72,10 @@ impl Admission<'_> {
 
         let node = &source.node;
         match request.mode {
-            Mode::Live if request.node_name == *node => {
+            Mode::Live
+                if request.node_name == *node
+                    && self.placement.is_in_place(snap, volume, &source, &request.node_path) =>
+            {
                 Err(Obstacle::Needless(format!("the volume is on node {node}")))
             }
             _ if is_lost(snap, node) || is_ready(snap, node) => Ok(source),
@@ -128,8 +131,9 @@ impl Admission<'_> {
     /// The possible new directories, at least one.
     pub fn targets(&self, source: &Place, directory: Directory) -> Result<Vec<Place>, Obstacle> {
         let Self { snap, volume, request, .. } = *self;
-        let place_on = |node: &str| self.placement.new_place(snap, volume, node, &self.id());
-        if matches!(request.mode, Mode::Restore { .. }) && directory != Directory::Lost {
+        let place_on = |node: &str| self.placement.new_place(snap, volume, node, &request.node_path, &self.id());
+        let changes_disk = request.mode == Mode::Live && request.node_name == source.node;
+        if (matches!(request.mode, Mode::Restore { .. }) || changes_disk) && directory != Directory::Lost {
             return place_on(&source.node).map(|place| vec![place]).map_err(Obstacle::Refused);
         }
 

@@ -21,6 +21,8 @@ pub struct Request {
     pub claim_name: String,
     /// Empty to have one chosen.
     pub node_name: String,
+    /// Empty to have one chosen.
+    pub node_path: String,
     pub backup_name: String,
     pub status: RelocationStatus,
 }
@@ -44,6 +46,7 @@ impl Request {
                 mode,
                 claim_name: spec.claim_name,
                 node_name: spec.node_name,
+                node_path: spec.node_path,
                 backup_name: spec.backup_name,
                 status,
             });
@@ -58,6 +61,7 @@ impl Request {
             mode,
             claim_name: spec.claim_name,
             node_name: String::new(),
+            node_path: String::new(),
             backup_name: spec.backup_name,
             status,
         })

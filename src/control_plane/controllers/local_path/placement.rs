@@ -36,9 +36,18 @@ impl Placement {
     }
 
     /// A directory for the volume on `node`. It has `id` in its name, and follows no `pathPattern`.
-    pub fn new_place(&self, snap: &Snapshot, volume: &Volume, node: &str, id: &str) -> Result<Place, String> {
+    ///
+    /// `node_path` is empty, or the one of the node's directories that it is to be in.
+    pub fn new_place(
+        &self,
+        snap: &Snapshot,
+        volume: &Volume,
+        node: &str,
+        node_path: &str,
+        id: &str,
+    ) -> Result<Place, String> {
         let number = volume.uid().bytes().map(u64::from).sum();
-        let base = self.0.base(volume.class_name(), node, &parameter(snap, volume, "nodePath"), number)?;
+        let base = self.0.base(volume.class_name(), node, &wanted_base(snap, volume, node_path), number)?;
         if base.is_shared {
             return Err("local-path-config has a shared file system for its storage class".into());
         }
@@ -46,6 +55,14 @@ impl Placement {
         let claim = volume.spec.claim_ref.as_ref().map(|claim| format!("{}_{}", claim.namespace, claim.name));
         let name = format!("{:.64}_{id}_{:.120}", volume.name(), claim.unwrap_or_default());
         Ok(Place { node: node.into(), path: format!("{}{BASE_END}{name}", base.path) })
+    }
+
+    /// Whether the volume at `place` is in `node_path`, or without that in a directory where its node would put it now.
+    pub fn is_in_place(&self, snap: &Snapshot, volume: &Volume, place: &Place, node_path: &str) -> bool {
+        let Some((base, _)) = place.path.split_once(BASE_END) else { return false };
+        let wanted = wanted_base(snap, volume, node_path);
+        (wanted.is_empty() || Path::new(&wanted) == Path::new(base))
+            && self.0.base(volume.class_name(), &place.node, base, 0).is_ok()
     }
 
     /// Where `node` would have the directory `lost` if it had got that disk: at the old path, or in a directory of its own.
@@ -92,6 +109,10 @@ pub fn overlapping(snap: &Snapshot, volume: &Volume, place: &Place) -> Option<Vo
 pub fn pending_snapshot(snap: &Snapshot, volume: &Volume) -> Option<String> {
     let claim = volume.spec.claim_ref.as_ref()?;
     sources::pending_snapshot(snap, &PERSISTENT_VOLUME_CLAIM.key(&claim.namespace, &claim.name))
+}
+
+fn wanted_base(snap: &Snapshot, volume: &Volume, node_path: &str) -> String {
+    if node_path.is_empty() { parameter(snap, volume, "nodePath") } else { node_path.to_owned() }
 }
 
 fn parameter(snap: &Snapshot, volume: &Volume, name: &str) -> String {
