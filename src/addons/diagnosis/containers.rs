@@ -71,6 +71,12 @@ pub fn problem(reader: &Reader<'_>, pod: &ObjectRef, tree: &Tree, unready_secs: 
     })
 }
 
+/// Returns what the kubelet says of a container that it cannot start, however young the pod is.
+pub fn of_refused_start(pod: &ObjectRef, tree: &Tree) -> Option<Problem> {
+    let is_waiting = |it: &&Container<'_>| it.status.text("state.waiting.reason") != "CrashLoopBackOff";
+    containers(pod, tree).iter().filter(is_waiting).find_map(Container::of_waiting)
+}
+
 fn with_missing_pull_secret(mut problem: Problem, events: &[Event]) -> Problem {
     let missing = events.iter().find(|event| event.reason == "FailedToRetrieveImagePullSecret");
     if let Some(event) = missing.filter(|_| problem.reason == "ImagePullDenied") {

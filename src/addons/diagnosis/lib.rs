@@ -167,7 +167,8 @@ pub fn diagnose(objects: &Objects, now: Timestamp) -> Diagnosis {
 
 /// The problem of one object, followed to its cause.
 pub fn explain(objects: &Objects, object: &ObjectRef, now: Timestamp) -> Diagnosis {
-    let reader = Reader::new(objects, now);
+    let mut reader = Reader::new(objects, now);
+    reader.is_asked = true;
     let resource = object.key().resource();
 
     let found = if POD.is(resource) {

@@ -73,7 +73,8 @@ pub fn problem(reader: &Reader<'_>, pod: &ObjectRef) -> Option<Problem> {
         State::Failed => Some(of_failed(reader, pod)),
         State::Unready => {
             let tree = reader.tree(pod);
-            let found = of_unready(reader, pod, &tree);
+            let found = of_unready(reader, pod, &tree)
+                .or_else(|| containers::of_refused_start(pod, &tree).filter(|_| reader.is_asked));
             if found.is_none() {
                 reader.note_starting();
             }

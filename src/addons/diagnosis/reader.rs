@@ -78,6 +78,8 @@ pub struct Event {
 pub struct Reader<'a> {
     pub objects: &'a Objects,
     pub now: Timestamp,
+    /// Somebody has named the object, and wants to know at once what its kubelet reports.
+    pub is_asked: bool,
     work: Cell<usize>,
     found: RefCell<Diagnosis>,
     /// The positions of the failed pods, by the UID of their workload.
@@ -108,6 +110,7 @@ impl<'a> Reader<'a> {
         Self {
             objects,
             now,
+            is_asked: false,
             work: Cell::new(0),
             found: RefCell::default(),
             failed_pods: OnceCell::new(),
