@@ -2,11 +2,13 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::slice;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::ledger::{Ledger, Now, Observation, Timers};
+use crate::endpoint::{Cause, Undelivered};
+use crate::ledger::{Ledger, Notice, Now, Observation, Timers};
 use crate::{Format, Receiver};
 use skiff_base::backoff::Backoff;
 use skiff_base::fs;
@@ -19,6 +21,8 @@ use skiff_object::{Key, ObjectRef, Timestamp, TreePath};
 /// Alertmanager takes an alert for resolved if it has not heard of it for five minutes.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
+/// So many notices go alone at one look. Chat services limit the rate of messages.
+const SINGLES_MAX: usize = 5;
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub enum Storage {
@@ -37,6 +41,10 @@ pub struct Dispatcher {
     timers: Timers,
     start: Instant,
     failures: u32,
+    /// The next attempt comes no sooner after the last one.
+    pause_min: Duration,
+    /// The receiver has objected to these even in their brief form. The latest is last.
+    refused: Vec<Notice>,
     attempted_at: Option<Instant>,
     /// When the receiver has last got all open alerts.
     repeated_at: Option<Instant>,
@@ -75,6 +83,8 @@ impl Dispatcher {
             timers: Timers::default(),
             start: Instant::now(),
             failures: 0,
+            pause_min: Duration::ZERO,
+            refused: Vec::new(),
             attempted_at: None,
             repeated_at: None,
         })
@@ -101,26 +111,64 @@ impl Dispatcher {
         let is_stale = self.repeated_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
         let repeats_open = self.receiver.format == Format::Alertmanager && is_stale;
         let notices = self.ledger.due(repeats_open);
-        if notices.is_empty() || (self.failures > 0 && pause < RETRY.delay(self.failures)) {
+        if notices.is_empty() || pause < self.pause_min {
             return;
         }
 
         self.attempted_at = Some(Instant::now());
-        match self.receiver.send(&notices).await {
+        match self.send(&notices).await {
             Ok(()) => {
                 self.failures = 0;
+                self.pause_min = Duration::ZERO;
                 if repeats_open {
                     self.repeated_at = self.attempted_at;
                 }
-                self.ledger.note_delivery();
+                self.ledger.failure = None;
             }
             Err(error) => {
                 if self.failures == 0 {
                     tracing::warn!(%error, "cannot deliver alerts; they wait for the receiver");
                 }
                 self.failures = self.failures.saturating_add(1);
+                self.pause_min = match error.cause {
+                    Cause::Busy(pause) => pause.max(RETRY.delay(self.failures)),
+                    Cause::Content | Cause::Other => RETRY.delay(self.failures),
+                };
                 self.ledger.failure = Some(error.to_string());
             }
+        }
+    }
+
+    /// If the receiver objects to the message, each notice goes alone, so that none holds up the others.
+    async fn send(&mut self, notices: &[Notice]) -> Result<(), Undelivered> {
+        match self.receiver.send(notices).await {
+            Err(error) if error.cause == Cause::Content => (),
+            sent => return sent.inspect(|()| self.ledger.note_delivery(notices)),
+        }
+
+        // Those that were refused last time come last.
+        let mut singles = notices.to_vec();
+        singles.sort_by_key(|notice| self.refused.iter().position(|refused| refused == notice));
+        self.refused.retain(|refused| notices.contains(refused));
+        let mut outcome = Ok(());
+        for notice in singles.iter().take(SINGLES_MAX) {
+            match self.send_alone(notice).await {
+                Ok(()) => self.ledger.note_delivery(slice::from_ref(notice)),
+                Err(error) if error.cause == Cause::Content => {
+                    self.refused.retain(|refused| refused != notice);
+                    self.refused.push(notice.clone());
+                    outcome = Err(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        outcome
+    }
+
+    async fn send_alone(&self, notice: &Notice) -> Result<(), Undelivered> {
+        match self.receiver.send(slice::from_ref(notice)).await {
+            Err(error) if error.cause == Cause::Content => self.receiver.send(&[notice.brief()]).await,
+            sent => sent,
         }
     }
 }

@@ -5,9 +5,12 @@ use std::str::FromStr;
 use serde_json::{Value, json};
 
 use crate::ledger::{Notice, Severity};
+use skiff_base::text::abbreviate;
 
-/// ntfy turns a body of more than 4,096 bytes into an attachment, and Slack splits a text of that size.
-const TEXT_BYTES_MAX: usize = 3_800;
+/// ntfy turns a body of more than 4,096 bytes into an attachment.
+const NTFY_BYTES_MAX: usize = 3_800;
+/// Discord takes Slack's format, and refuses more than 2,000 characters.
+const SLACK_BYTES_MAX: usize = 1_900;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -53,7 +56,8 @@ impl Format {
             Self::Alertmanager => notices.iter().map(for_alertmanager).collect(),
             Self::Slack => {
                 // Slack reads mentions and links between angle brackets.
-                let text = text(notices).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                let escape = |text: String| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                let text = text(notices, SLACK_BYTES_MAX, escape);
                 json!({"text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false})
             }
             Self::Ntfy => {
@@ -61,7 +65,7 @@ impl Format {
                 let priority = if is_urgent { "high" } else { "default" };
                 let headers =
                     vec![("content-type", "text/plain; charset=utf-8"), ("x-title", "skiff"), ("x-priority", priority)];
-                return Message { headers, body: text(notices) };
+                return Message { headers, body: text(notices, NTFY_BYTES_MAX, |text| text) };
             }
         };
         Message { headers: vec![("content-type", "application/json")], body: body.to_string() }
@@ -82,7 +86,7 @@ fn for_alertmanager(Notice { site, alert, started, ended }: &Notice) -> Value {
     value
 }
 
-fn text(notices: &[Notice]) -> String {
+fn text(notices: &[Notice], bytes_max: usize, escape: impl Fn(String) -> String) -> String {
     let mut text = String::new();
     for (at, Notice { site, alert, started, ended }) in notices.iter().enumerate() {
         let paragraph = match (ended, alert.severity) {
@@ -90,7 +94,8 @@ fn text(notices: &[Notice]) -> String {
             (None, Severity::Error) => format!("Error at {site}: {}\n{}", alert.message, alert.remedy),
             (None, Severity::Warning) => format!("Warning at {site}: {}\n{}", alert.message, alert.remedy),
         };
-        if text.len() + paragraph.len() > TEXT_BYTES_MAX {
+        let paragraph = abbreviate(&escape(paragraph), bytes_max).to_string();
+        if at > 0 && text.len() + paragraph.len() > bytes_max {
             text += &format!("{} more problems have begun or ended: run `skiff status`.", notices.len() - at);
             break;
         }
@@ -121,6 +126,15 @@ mod tests {
     fn text_mentions_nobody_on_slack() {
         let body: Value = serde_json::from_str(&Format::Slack.render(&[notice("<!channel> & \"")]).body).unwrap();
         assert_eq!(body["text"], "Error at ship: &lt;!channel&gt; &amp; \"\nAct.");
+    }
+
+    #[test]
+    fn a_text_for_slack_fits_into_discord_after_its_escapes() {
+        for notices in [vec![notice(&"<".repeat(800))], vec![notice(&"x".repeat(300)); 50]] {
+            let body: Value = serde_json::from_str(&Format::Slack.render(&notices).body).unwrap();
+            let text = body["text"].as_str().unwrap();
+            assert!(text.starts_with("Error at ship") && text.chars().count() <= 2_000, "{text}");
+        }
     }
 
     #[test]

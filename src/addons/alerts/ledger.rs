@@ -22,6 +22,7 @@ const ENTRIES_MAX: usize = 200;
 /// Tenants can cause any number of warnings about workloads, which must leave room for other warnings.
 const WARNINGS_OF_REASON_MAX: usize = 150;
 const TEXT_BYTES_MAX: usize = 800;
+const BRIEF_SUBJECT_BYTES_MAX: usize = 80;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
@@ -140,9 +141,9 @@ impl Ledger {
         notices
     }
 
-    pub fn note_delivery(&mut self) {
-        self.entries.values_mut().for_each(|entry| entry.is_delivered = true);
-        self.failure = None;
+    pub fn note_delivery(&mut self, notices: &[Notice]) {
+        let delivered = self.entries.values_mut().filter(|entry| notices.contains(&entry.notice));
+        delivered.for_each(|entry| entry.is_delivered = true);
     }
 
     fn open(&mut self, key: String, notice: Notice) {
@@ -177,6 +178,15 @@ impl Observation {
             Unknown::Subject(subject) => alert.subject == *subject,
             Unknown::Kind(kind) => alert.subject.split('/').next() == Some(kind),
         })
+    }
+}
+
+impl Notice {
+    /// For a receiver that has refused the text.
+    pub fn brief(&self) -> Self {
+        let message = format!("{} {}", self.alert.reason, abbreviate(&self.alert.subject, BRIEF_SUBJECT_BYTES_MAX));
+        let alert = Alert { message, remedy: "Run `skiff status`.".into(), ..self.alert.clone() };
+        Self { alert, ..self.clone() }
     }
 }
 
@@ -225,7 +235,7 @@ mod tests {
             );
             if !"X_".contains(letter) {
                 sent.extend(ledger.due(false).iter().map(|notice| if notice.ended.is_some() { 'E' } else { 'B' }));
-                ledger.note_delivery();
+                ledger.note_delivery(&ledger.due(false));
             }
         }
         sent

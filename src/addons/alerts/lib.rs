@@ -10,10 +10,8 @@ mod ledger;
 #[cfg(test)]
 mod tests;
 
-use std::io;
-
 pub use dispatcher::{Dispatcher, Storage, failure_in, shared_key};
-pub use endpoint::Endpoint;
+pub use endpoint::{Endpoint, Undelivered};
 pub use format::Format;
 pub use ledger::{Alert, Observation, Severity, Unknown};
 
@@ -40,7 +38,7 @@ impl Receiver {
         Self { format: format.unwrap_or_else(|| Format::of_url(endpoint.host(), endpoint.path())), endpoint }
     }
 
-    pub async fn test(&self, site: &str, now: Timestamp) -> io::Result<()> {
+    pub async fn test(&self, site: &str, now: Timestamp) -> Result<(), Undelivered> {
         let alert = Alert {
             reason: "Test".into(),
             subject: String::new(),
@@ -51,7 +49,7 @@ impl Receiver {
         self.send(&[Notice { site: site.into(), alert, started: now, ended: None }]).await
     }
 
-    async fn send(&self, notices: &[Notice]) -> io::Result<()> {
+    async fn send(&self, notices: &[Notice]) -> Result<(), Undelivered> {
         let their_time = self.endpoint.post(self.format.render(notices)).await?;
 
         // If the site's clock is ahead, Alertmanager goes on firing until its own clock reaches the end.

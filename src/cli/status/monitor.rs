@@ -3,7 +3,6 @@
 //! Each server and witness sends the problems of its own machine, and the leader those of the cluster.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use super::members::Described;
 use super::process::Process;
 use super::report::{Datastore, Problem, Severity};
 use super::{ALERT_TEST_PATH, alerts, machine, problems};
-use skiff_alerts::{Dispatcher, Endpoint, Receiver, Settings, Storage};
+use skiff_alerts::{Dispatcher, Endpoint, Receiver, Settings, Storage, Undelivered};
 use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
@@ -197,9 +196,9 @@ impl Monitor {
         self.settings.receiver.is_some()
     }
 
-    async fn send_test(&self, receiver: &Receiver) -> io::Result<()> {
+    async fn send_test(&self, receiver: &Receiver) -> Result<(), Undelivered> {
         let sent = receiver.test(&self.settings.site, self.now()).await;
-        self.test_failure.send_replace(sent.as_ref().err().map(io::Error::to_string));
+        self.test_failure.send_replace(sent.as_ref().err().map(Undelivered::to_string));
         sent
     }
 
