@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 
 use skiff_apiserver::Api;
 use skiff_apiserver::aggregate::remote;
@@ -15,6 +16,8 @@ use skiff_cluster::cluster::RemoteLeader;
 use skiff_object::{Answer, Call, Reply, Status, Verb};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// After this time, the renewal of a lease goes to the leader too.
+const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 
 pub struct InProcessBackend {
     pub api: Arc<Api>,
@@ -22,7 +25,7 @@ pub struct InProcessBackend {
 }
 
 impl InProcessBackend {
-    async fn write(&self, call: Call) -> Result<Answer, Status> {
+    async fn ask_leader(&self, call: Call) -> Result<Answer, Status> {
         let deadline = tokio::time::Instant::now() + LEADERLESS_MAX;
         loop {
             let untouched = if self.api.store.decides() {
@@ -50,7 +53,7 @@ impl Backend for InProcessBackend {
         Box::pin(async move {
             match call.verb.is_read() || self.api.store.is_alone() {
                 true => self.api.handle(call).await,
-                false => self.write(call).await,
+                false => self.ask_leader(call).await,
             }
         })
     }
@@ -63,14 +66,62 @@ impl Backend for InProcessBackend {
     }
 }
 
-/// For the server's own node and its cache. Without a quorum they get from the local state what an agent gets from its
-/// copy.
+/// For the server's own node and its cache. While the store is left behind, they use the leader, as an agent would.
+/// Without a leader they get from the local state what an agent gets from its copy.
 pub struct NodeBackend(pub Arc<InProcessBackend>);
+
+impl NodeBackend {
+    async fn read(&self, call: Call) -> Result<Answer, Status> {
+        let store = &self.0.api.store;
+        // A disk that begins to hang, or a store that catches up, must not use up the lease of fail-over.
+        let is_renewal = skiff_failover::lease::is_renewal(&call);
+        let is_late = async {
+            tokio::select! {
+                () = store.until_left_behind_is(true) => (),
+                () = tokio::time::sleep(RENEWAL_WAIT), if is_renewal => (),
+            }
+        };
+        let of_leader = async {
+            is_late.await;
+            Box::pin(self.0.ask_leader(call.clone())).await
+        };
+        tokio::select! {
+            biased;
+            answer = of_leader => answer,
+            answer = self.0.call(call.clone()), if !store.is_left_behind() => answer,
+        }
+    }
+
+    /// Each watch ends when it has to continue at another server.
+    async fn follow(&self, call: Call) -> Result<WatchStream, Status> {
+        let store = &self.0.api.store;
+        if !store.is_left_behind() {
+            return Ok(self.0.watch(call).await?.take_until(store.until_left_behind_is(true)).boxed());
+        }
+
+        let recovered = store.until_left_behind_is(false);
+        let mut role = store.role();
+        let term = role.borrow().term();
+        let mut is_outdated = Box::pin(async move {
+            tokio::select! {
+                () = recovered => (),
+                // The former leader may be dead, which its connection shows only much later.
+                _ = role.wait_for(|role| role.term() > term) => (),
+            }
+        });
+        let events = tokio::select! {
+            events = self.0.leader.watch(&call) => events?,
+            () = &mut is_outdated => return Ok(stream::empty().boxed()),
+        };
+        Ok(events.take_until(is_outdated).boxed())
+    }
+}
 
 impl Backend for NodeBackend {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
         let api = &self.0.api;
         match self.is_offline() {
+            false if call.verb.is_read() && !api.store.decides() => Box::pin(self.read(call)),
             false => self.0.call(call),
             true if skiff_offline::is_kept(&call) => Box::pin(reading_stale(api.handle(call))),
             true => Box::pin(async { Err(api.no_quorum().await) }),
@@ -78,11 +129,11 @@ impl Backend for NodeBackend {
     }
 
     fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
-        self.0.watch(call)
+        Box::pin(self.follow(call))
     }
 
     fn is_offline(&self) -> bool {
-        !self.0.api.store.has_quorum()
+        self.0.api.store.is_leaderless()
     }
 }
 

@@ -8,13 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::credentials::{self, Authorities};
 use super::problems::{NO_LEADER, REJECTED};
-use super::report::Problem;
+use super::report::{Problem, Server, ServerState};
 use skiff_cluster::cluster::{ClusterServer, HEALTH, Member};
 use skiff_object::time::human_duration;
 use skiff_object::{ObjectRef, Timestamp, TreePath};
 
 /// A member that is slower is left out, so that the report is not late.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that Raft does not hear may only have a hung disk. A dead one must not delay the report much.
+const SILENT_ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// This is far more than a slow request takes.
 const CLOCK_SKEW_MAX_SECS: i64 = 120;
 
@@ -37,14 +39,18 @@ pub struct Answer {
     authorities: Option<Authorities>,
 }
 
-/// Asks all `members` at once.
-pub async fn ask(server: &ClusterServer, members: &[Member]) -> Vec<Answer> {
-    let answers = join_all(members.iter().map(|member| ask_one(server, member))).await;
-    answers.into_iter().flatten().collect()
+/// Asks all other members at once. `servers` says which of them are down.
+pub async fn ask(server: &ClusterServer, servers: &[Server]) -> Vec<Answer> {
+    let is_up = |member: &Member| servers.iter().any(|it| it.name == member.name && it.state != ServerState::Down);
+    let timeout = |member: &Member| if is_up(member) { ANSWER_TIMEOUT } else { SILENT_ANSWER_TIMEOUT };
+
+    let members = server.peer_client.directory().all();
+    let others = members.iter().filter(|member| member.number() != server.api.store.id());
+    join_all(others.map(|member| ask_one(server, member, timeout(member)))).await.into_iter().flatten().collect()
 }
 
-async fn ask_one(server: &ClusterServer, member: &Member) -> Option<Answer> {
-    let body = server.peer_client.post_to(&member.address, HEALTH, Bytes::new(), ANSWER_TIMEOUT).await.ok()?;
+async fn ask_one(server: &ClusterServer, member: &Member, timeout: Duration) -> Option<Answer> {
+    let body = server.peer_client.post_to(&member.address, HEALTH, Bytes::new(), timeout).await.ok()?;
     let Described { time, problems, sends_alerts, authorities } = serde_json::from_slice(&body).ok()?;
     let ahead_secs = time.as_secs() - server.api.now().as_secs();
     Some(Answer { name: member.name.clone(), ahead_secs, problems, sends_alerts, authorities })

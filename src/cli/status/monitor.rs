@@ -300,13 +300,13 @@ impl Examiner for Witness {
             let process = process.clone();
             let now = self.0.now();
             let mut found = Scope::blocking(move || machine::report(&process, true, now)).await.problems;
-            found.extend(problems::of_store(&store.health().borrow(), Datastore::Embedded));
+            found.extend(problems::of_store(store, Datastore::Embedded));
             found.extend(problems::of_damages(store));
             found.extend(problems::of_components());
             found.extend(credentials::of_staged(&self.2, "witness"));
             found.extend(self.0.problems());
 
-            let lost_quorum = || (!store.has_quorum()).then(|| problems::no_leader(&[]));
+            let lost_quorum = || store.is_leaderless().then(|| problems::no_leader(&[]));
             found.extend(self.1.rejection().as_deref().map(problems::rejected).or_else(lost_quorum));
             found
         })

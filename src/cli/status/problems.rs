@@ -26,7 +26,7 @@ use skiff_network::overlay::PEERS_UNREACHABLE;
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
 use skiff_store::{Health, Store};
-use skiff_volumes::disk::Disk;
+use skiff_volumes::disk::{Disk, FREE_BYTES_MIN, FREE_INODES_MIN};
 
 pub const NO_LEADER: &str = "NoLeader";
 pub const REJECTED: &str = "ServerRejected";
@@ -37,8 +37,6 @@ const NODES_MAX: usize = 100;
 const MESSAGE_CHARS_MAX: usize = 2_000;
 const PUBLISHED_MAX: usize = 20;
 const REASON_BYTES_MAX: usize = 64;
-const FREE_BYTES_MIN: u64 = 16 << 20;
-const FREE_INODES_MIN: u64 = 100;
 const FREE_SPACE: &str = "Free some space; `skiff crictl rmi --prune` removes unused images.";
 
 pub fn not_running(process: &Process) -> Problem {
@@ -83,7 +81,8 @@ pub fn of_damages(store: &Store) -> Vec<Problem> {
     store.damages().borrow().iter().map(|damage| Problem::warning("StoreDamaged", damage.to_string(), remedy)).collect()
 }
 
-pub fn of_store(health: &Health, datastore: Datastore) -> Option<Problem> {
+pub fn of_store(store: &Store, datastore: Datastore) -> Option<Problem> {
+    let health = store.health().borrow().clone();
     Some(match health {
         Health::Good => return None,
         Health::DiskFull if datastore != Datastore::Embedded => Problem::error(
@@ -93,11 +92,16 @@ pub fn of_store(health: &Health, datastore: Datastore) -> Option<Problem> {
         ),
         Health::DiskFull => Problem::error(
             "StoreReadOnly",
-            "the store rejects writes: its disk has no space or no inodes left",
+            format!("the store rejects writes: its disk has no space or no inodes left ({})", store.device()),
             FREE_SPACE,
         ),
+        Health::DiskHung => Problem::error(
+            "StoreReadOnly",
+            format!("the store cannot write: its disk does not answer ({})", store.device()),
+            "Check the disk (`dmesg`), and replace it if this lasts.",
+        ),
         Health::LogFailed { reason } => {
-            let message = format!("the store rejects writes: {reason}");
+            let message = format!("the store rejects writes: {reason} ({})", store.device());
             Problem::error(
                 "StoreReadOnly",
                 message,
@@ -136,7 +140,8 @@ pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
             continue;
         }
         let message = format!("server {name} does not respond at {address}");
-        let remedy = format!("Run `skiff status` on {name}. If it is gone for good: `skiff member remove {name}`.");
+        let remedy =
+            format!("Run `skiff status` on {name}. If the machine is gone for good: `skiff node remove {name}`.");
         problems.push(Problem::error("ServerDown", message, remedy).about("server", name));
     }
     if has_leader && datastore == Datastore::Embedded {

@@ -29,7 +29,7 @@ use skiff_base::service::Scope;
 use skiff_base::turns::Turns;
 use skiff_client::ObjectView;
 use skiff_cluster::cluster::AWAY_MS;
-use skiff_cluster::cluster::{ClusterServer, MEMBERS, Member, MemberView, failover_obstacle};
+use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView, failover_obstacle};
 use skiff_cluster::join::server::JoinServer;
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
@@ -99,7 +99,7 @@ impl Examiner for StatusServer {
             let ClusterServer { api, peer_client, .. } = self.cluster();
             let mut found = self.report_of_machine().await.problems;
             // No leader is there to tell of these.
-            let lost_quorum = || (!api.store.has_quorum()).then(|| problems::no_leader(&[]));
+            let lost_quorum = || api.store.is_leaderless().then(|| problems::no_leader(&[]));
             found.extend(peer_client.rejection().as_deref().map(problems::rejected).or_else(lost_quorum));
             found
         })
@@ -278,9 +278,8 @@ impl StatusServer {
         deadline: Instant,
     ) -> Result<Vec<members::Answer>, Status> {
         // The objects of a tenant must not cost the administrator the rest of the report.
-        let others = self.others_among(&report.servers);
         let (answers, of_leases, of_services, of_pods, of_volumes, of_workloads) = tokio::join!(
-            timeout_at(deadline, members::ask(self.cluster(), &others)),
+            timeout_at(deadline, members::ask(self.cluster(), &report.servers)),
             timeout_at(deadline, self.skews_of_nodes()),
             timeout_at(deadline, self.problem_of_services()),
             timeout_at(deadline, self.problems_of_pods()),
@@ -306,17 +305,6 @@ impl StatusServer {
         found.problems.retain(|problem| problem.chain[0].kind != "Node");
         report.workloads = Some(found);
         Ok(answers)
-    }
-
-    /// The other members that may answer.
-    fn others_among(&self, servers: &[Server]) -> Vec<Member> {
-        let ClusterServer { api, peer_client, .. } = self.cluster();
-        let may_answer =
-            |member: &Member| servers.iter().any(|it| it.name == member.name && it.state != ServerState::Down);
-
-        let mut others = peer_client.directory().all();
-        others.retain(|member| member.number() != api.store.id() && may_answer(member));
-        others
     }
 
     async fn skews_of_nodes(&self) -> Vec<String> {
@@ -396,7 +384,7 @@ impl StatusServer {
 
     fn own_problems(&self) -> Vec<Problem> {
         let ClusterServer { api, encryption, .. } = self.cluster();
-        let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow(), self.datastore()));
+        let mut found = Vec::from_iter(problems::of_store(&api.store, self.datastore()));
 
         found.extend(problems::of_components());
         if let Some(why) = encryption.as_ref().and_then(|it| it.keyring.health().err()) {

@@ -133,7 +133,10 @@ fn report_quorum(api: &Arc<Api>, http: &Scope) {
             loop {
                 api.store.until_quorum_is(false).await;
                 let why = api.no_quorum().await.message;
-                tracing::warn!("{why}; a majority of the voting servers has to be running");
+                match api.store.is_left_behind() {
+                    true => tracing::warn!("{why}; its node uses the other servers"),
+                    false => tracing::warn!("{why}; a majority of the voting servers has to be running"),
+                }
                 api.store.until_quorum_is(true).await;
                 tracing::info!("this server has a quorum again");
             }

@@ -156,6 +156,7 @@ fn check_store(health: &skiff_store::Health) -> Result<(), String> {
     match health {
         skiff_store::Health::Good => Ok(()),
         skiff_store::Health::DiskFull => Err("the disk is full".into()),
+        skiff_store::Health::DiskHung => Err("the disk does not complete a write".into()),
         skiff_store::Health::LogFailed { reason } | skiff_store::Health::Unreachable { reason } => {
             Err(reason.to_string())
         }

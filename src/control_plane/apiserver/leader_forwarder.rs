@@ -84,7 +84,7 @@ impl Api {
                     return Ok(answer(code, &headers, bytes));
                 }
                 Err(NoAnswer::Lost(status)) => return Err(status),
-                Err(NoAnswer::Untouched(_)) if !self.store.has_quorum() => return Err(self.no_quorum().await),
+                Err(NoAnswer::Untouched(_)) if self.store.is_leaderless() => return Err(self.no_quorum().await),
                 Err(NoAnswer::Untouched(status)) if tokio::time::Instant::now() > deadline => return Err(status),
                 Err(NoAnswer::Untouched(_)) => tokio::time::sleep(LOOK_EVERY).await,
             }
@@ -93,6 +93,9 @@ impl Api {
 
     /// The refusal of a server without a quorum.
     pub async fn no_quorum(&self) -> Status {
+        if self.store.is_left_behind() {
+            return Status::no_quorum("its own disk, which is full, hung or failing");
+        }
         let describe = |id| Some(self.leader_forwarder.get()?.describe(id));
         let silent: Vec<String> = self.store.silent_voters().await.into_iter().filter_map(describe).collect();
         Status::no_quorum(&if silent.is_empty() { "a leader".to_owned() } else { silent.join(", ") })

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::rng::SimRng;
 use super::trace::Trace;
@@ -55,6 +56,8 @@ pub struct Faults {
     pub fails_to_read: bool,
     /// Operations take this many times as long.
     pub slow: u64,
+    /// No operation ends before this time.
+    pub hangs_until: Option<Instant>,
 }
 
 /// Clones are the same disk.
@@ -405,6 +408,9 @@ impl Inner {
     /// Lets time pass and cuts the power if it is due.
     fn operate(&mut self, micros: u64) -> io::Result<()> {
         spend(micros * self.faults.slow.max(1));
+        if let Some(end) = self.faults.hangs_until {
+            SPENT.set(SPENT.get().max(end.saturating_duration_since(Instant::now())));
+        }
         if let Some(left) = &mut self.cut_after {
             match left.checked_sub(1) {
                 Some(less) => *left = less,

@@ -9,9 +9,10 @@ use super::record::key;
 use super::test_cluster::{TestCluster, shown};
 use skiff_store::{Change as Move, Health};
 
-const BROKEN: Faults = Faults { full: false, fails_to_sync: true, fails_to_read: false, slow: 0 };
-const FULL: Faults = Faults { full: true, fails_to_sync: false, fails_to_read: false, slow: 0 };
-const UNREADABLE: Faults = Faults { full: false, fails_to_sync: false, fails_to_read: true, slow: 0 };
+const BROKEN: Faults = Faults { full: false, fails_to_sync: true, fails_to_read: false, slow: 0, hangs_until: None };
+const FULL: Faults = Faults { full: true, fails_to_sync: false, fails_to_read: false, slow: 0, hangs_until: None };
+const UNREADABLE: Faults =
+    Faults { full: false, fails_to_sync: false, fails_to_read: true, slow: 0, hangs_until: None };
 
 #[tokio::test(start_paused = true)]
 async fn data_left_in_the_page_cache_by_a_failed_fsync_is_made_durable_on_restart() {
@@ -187,4 +188,67 @@ async fn revisions_stay_consistent_after_a_follower_runs_out_of_space() {
     }
     let states = cluster.agreed().await;
     assert!(states.iter().all(|state| shown(state) == shown(&states[0])), "{states:#?}");
+}
+
+fn hung_for(secs: u64) -> Faults {
+    Faults { hangs_until: Some(tokio::time::Instant::now() + Duration::from_secs(secs)), ..Faults::default() }
+}
+
+async fn leading_place(cluster: &TestCluster) -> usize {
+    let leader = cluster.leader().await.id();
+    cluster.servers.iter().position(|server| server.id == leader).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_disk_hangs_gives_way_and_catches_up_later() {
+    let mut cluster = TestCluster::of(3, 5).await;
+    let hung = leading_place(&cluster).await;
+    cluster.servers[hung].disk.set(hung_for(100));
+
+    let written = async { while cluster.run("put a").await.is_err() {} };
+    assert!(tokio::time::timeout(Duration::from_secs(15), written).await.is_ok(), "the others take writes");
+    assert_eq!(*cluster.store(hung).health().borrow(), Health::DiskHung);
+    assert!(cluster.store(hung).is_left_behind() && !cluster.store(hung).has_quorum());
+
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    assert!(cluster.store(hung).has_quorum());
+    let states = cluster.agreed().await;
+    assert!(states.iter().all(|state| shown(state) == shown(&states[0])), "{states:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_of_three_seconds_cause_no_election() {
+    let mut cluster = TestCluster::of(3, 6).await;
+    let before = *cluster.leader().await.role().borrow();
+    for place in (0..3).cycle().take(9) {
+        cluster.servers[place].disk.set(hung_for(3));
+        cluster.run("put a").await.unwrap();
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        assert!(cluster.store(place).has_quorum());
+    }
+    assert_eq!(*cluster.leader().await.role().borrow(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_leader_without_a_successor_keeps_answering_consistent_reads() {
+    let mut cluster = TestCluster::of(3, 7).await;
+    let hung = leading_place(&cluster).await;
+    cluster.isolate((hung + 1) % 3);
+    cluster.servers[hung].disk.set(hung_for(60));
+
+    assert!(tokio::time::timeout(Duration::from_secs(30), cluster.run("put a")).await.is_err());
+    assert!(cluster.store(hung).leads());
+    cluster.store((hung + 2) % 3).read_barrier().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_server_reports_its_hung_disk_and_completes_the_write() {
+    let mut cluster = TestCluster::of(1, 8).await;
+    let mut health = cluster.store(0).health();
+    cluster.servers[0].disk.set(hung_for(20));
+
+    let reported = async { health.wait_for(|health| *health == Health::DiskHung).await.is_ok() };
+    let (is_reported, written) = tokio::join!(reported, cluster.run("put a"));
+    assert!(is_reported && written.is_ok());
+    assert_eq!(*health.borrow(), Health::Good);
 }

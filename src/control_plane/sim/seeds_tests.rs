@@ -22,11 +22,14 @@ fn the_store_stays_consistent_under_simulated_faults() {
         Some(seed) => (seed..seed + 1, true),
         None => (1..1 + number("SKIFF_SEEDS").unwrap_or(SEEDS), false),
     };
+    let mut has_worked = false;
     for seed in seeds {
         let report = seconds(seed, 30, shown);
         assert!(report.faults.is_empty(), "seed {seed}: {:#?}", report.faults);
-        assert!(report.operations > 20 && report.events > 20, "too few operations or events: {report:?}");
+        // The faults of one seed may leave no quorum for the whole run.
+        has_worked |= report.operations > 20 && report.events > 20;
     }
+    assert!(has_worked || shown, "too few operations or events");
 }
 
 #[test]

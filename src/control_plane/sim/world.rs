@@ -21,6 +21,8 @@ use skiff_store::{Change as Move, Health, LogLimits, Outcome, RingLimits, Store}
 
 /// Timeout for a healed cluster to accept writes, and for all its servers to catch up.
 const RECOVERY_MAX: Duration = Duration::from_secs(90);
+/// One bad disk of three may hold up writes for so long.
+const BAD_DISK_DELAY_MAX: Duration = Duration::from_secs(15);
 const CLIENTS: usize = 4;
 const WATCHERS: usize = 3;
 
@@ -222,7 +224,7 @@ impl World {
         let one = self.random_server();
         let leader = self.leader().and_then(|leader| self.servers.iter().position(|it| it.id == leader.id()));
         let one = leader.filter(|_| self.rng.percent(40)).unwrap_or(one);
-        let what = match self.rng.below(21) {
+        let what = match self.rng.below(23) {
             0..3 => self.cut_power(one).await,
             3 => self.cut_power_everywhere().await,
             4 => {
@@ -268,6 +270,11 @@ impl World {
                 }
                 "resign"
             }
+            21 => {
+                let hangs_until = Some(Instant::now() + Duration::from_secs(self.rng.within(1..30)));
+                self.set_faults(one, "hung disk", Faults { hangs_until, ..Faults::default() })
+            }
+            22 => self.outlast_bad_disk(one).await,
             _ if self.loses_state_next() => self.lose_state(one).await,
             _ => self.replace(one).await,
         };
@@ -301,6 +308,26 @@ impl World {
     fn set_faults(&mut self, one: usize, what: &'static str, faults: Faults) -> &'static str {
         self.servers[one].disk.set(faults);
         what
+    }
+
+    /// With nothing else wrong, the other servers have to take writes while this one's disk stays bad.
+    async fn outlast_bad_disk(&mut self, one: usize) -> &'static str {
+        if !self.others_decide() || self.servers[one].is_removed || !self.can_lose_one().await {
+            return "nothing";
+        }
+        // An earlier hang has to end first.
+        self.wait(Duration::from_secs(30)).await;
+
+        let hangs_until = Some(Instant::now() + 2 * BAD_DISK_DELAY_MAX);
+        let none = Faults::default();
+        let all =
+            [Faults { full: true, ..none }, Faults { fails_to_sync: true, ..none }, Faults { hangs_until, ..none }];
+        let faults = all[self.rng.below(all.len() as u64) as usize];
+        self.servers[one].disk.set(faults);
+        if self.write_within(BAD_DISK_DELAY_MAX).await.is_none() {
+            self.fault(format!("nothing can be written while only the disk of server {one} is bad: {faults:?}"));
+        }
+        "lasting bad disk"
     }
 
     fn partition(&mut self, one: usize) -> &'static str {
@@ -508,7 +535,7 @@ impl World {
             self.record.fault("a client waits for ever");
         }
         self.heal(true).await;
-        let Some(revision) = self.write_something().await else {
+        let Some(revision) = self.write_within(RECOVERY_MAX).await else {
             return self.fault("nothing can be written though nothing is broken any more".to_owned());
         };
         for server in self.servers.iter().filter(|server| !server.is_removed) {
@@ -525,8 +552,8 @@ impl World {
         self.compare();
     }
 
-    async fn write_something(&self) -> Option<u64> {
-        let deadline = Instant::now() + RECOVERY_MAX;
+    async fn write_within(&self, limit: Duration) -> Option<u64> {
+        let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(100)).await;
             let Some(leader) = self.leader() else { continue };
@@ -534,7 +561,7 @@ impl World {
             let change = Change { key: "pods/end/end".into(), want: Want::Anything, value: Some(value) };
             let invoked = self.record.now();
             let command = client::command(std::slice::from_ref(&change), 0);
-            let answer = match tokio::time::timeout(Duration::from_secs(10), leader.propose(command)).await {
+            let answer = match tokio::time::timeout(Duration::from_secs(2), leader.propose(command)).await {
                 Ok(Ok(Outcome::Committed { revision, .. })) => Answer::Written { revision: revision.0 },
                 Ok(Err(skiff_store::ProposeError::Unknown)) | Err(_) => Answer::Lost,
                 Ok(_) => continue,

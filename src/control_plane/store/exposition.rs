@@ -106,6 +106,7 @@ impl Shown<'_> {
         let states = [
             ("good", flag(self.health == Health::Good)),
             ("disk-full", flag(self.health == Health::DiskFull)),
+            ("disk-hung", flag(self.health == Health::DiskHung)),
             ("log-failed", flag(matches!(self.health, Health::LogFailed { .. }))),
             ("unreachable", flag(matches!(self.health, Health::Unreachable { .. }))),
         ];

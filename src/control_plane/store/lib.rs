@@ -169,6 +169,8 @@ pub enum Health {
     Good,
     /// Writes are rejected until there is space; reads continue.
     DiskFull,
+    /// A write of the log has not ended for ten seconds. It may still succeed.
+    DiskHung,
     /// The log could not be made durable. Reads continue; writes need a restart, which reads what is really on the
     /// disk.
     LogFailed { reason: Arc<str> },
@@ -272,9 +274,11 @@ pub struct Store {
     health: tokio::sync::watch::Receiver<Health>,
     role: tokio::sync::watch::Receiver<Role>,
     alone: Arc<AtomicBool>,
-    has_quorum: tokio::sync::watch::Receiver<bool>,
+    standing: tokio::sync::watch::Receiver<quorum::Standing>,
     damages: Damages,
     dir: Arc<Path>,
+    /// It is found at the start, since a disk that has failed may not tell.
+    device: Arc<str>,
     id: u64,
     replaces: Option<u64>,
     is_joining: bool,
@@ -297,9 +301,11 @@ impl Store {
         opening.await.map_err(|_| OpenError::Ended)?;
         store.watch_cache.start(scope, store.metrics.clone(), clock);
 
-        let has_quorum = tokio::sync::watch::Sender::new(true);
-        store.has_quorum = has_quorum.subscribe();
-        scope.supervise_with("quorum", (store.role(), has_quorum), |(role, has)| Box::pin(quorum::follow(role, has)));
+        let standing = tokio::sync::watch::Sender::default();
+        store.standing = standing.subscribe();
+        scope.supervise_with("quorum", (store.role(), store.health(), standing), |(role, health, standing)| {
+            Box::pin(quorum::follow(role, health, standing))
+        });
         Ok(store)
     }
 
@@ -368,8 +374,9 @@ impl Store {
             health: shared.health.subscribe(),
             role: shared.role.subscribe(),
             alone: shared.alone.clone(),
-            has_quorum: tokio::sync::watch::channel(true).1,
+            standing: tokio::sync::watch::channel(Default::default()).1,
             damages: shared.damages.clone(),
+            device: device::of(&path).into(),
             dir: path.into(),
             id: dir.member,
             replaces: dir.replaces,
@@ -450,6 +457,11 @@ impl Store {
     /// Handles a request of another server, which arrived over its [`Network`].
     pub fn answer(&self, ask: PeerRequest, question: &[u8]) -> Result<Bytes, BadQuestion> {
         self.backend.answer(ask, question).map_err(BadQuestion)
+    }
+
+    /// The device and the mount point of the store's files, for a message.
+    pub fn device(&self) -> &str {
+        &self.device
     }
 
     /// This server's member ID.

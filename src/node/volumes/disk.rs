@@ -7,6 +7,10 @@ use std::path::Path;
 
 use skiff_base::beneath::{Dir, Visit};
 
+/// With less, a disk counts as full.
+pub const FREE_BYTES_MIN: u64 = 16 << 20;
+pub const FREE_INODES_MIN: u64 = 100;
+
 /// One file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {

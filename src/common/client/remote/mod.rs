@@ -238,31 +238,7 @@ impl RemoteBackend {
             Ok(wire) => wire,
             Err(status) => return Ok(Err(status)),
         };
-        let (head, body) = self.exchange(call, wire).await?.into_parts();
-        if !head.status.is_success() {
-            let bytes = read(body).await.map_err(|status| Undelivered { status, was_sent: true })?;
-            return Ok(Err(Status::from_wire(head.status.as_u16(), &bytes)));
-        }
-        let lines = Lines::of(call.target.group_resource());
-        let events = stream::unfold((body, lines, false), |(mut body, mut lines, ended)| async move {
-            if ended {
-                return None;
-            }
-            loop {
-                if let Some(event) = lines.next_event() {
-                    let ended = event.is_err();
-                    return Some((event, (body, lines, ended)));
-                }
-                match body.frame().await? {
-                    Ok(frame) => lines.feed(frame.data_ref().map_or(&[][..], |bytes| &bytes[..])),
-                    Err(error) => {
-                        let lost = unavailable(format!("the watch was interrupted: {error}"));
-                        return Some((Err(lost), (body, lines, true)));
-                    }
-                }
-            }
-        });
-        Ok(Ok(events.boxed()))
+        events_in(self.exchange(call, wire).await?, call).await
     }
 }
 
@@ -285,6 +261,35 @@ impl Backend for RemoteBackend {
     fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
         Box::pin(async move { self.follow(&call).await.unwrap_or_else(|failure| Err(failure.status)) })
     }
+}
+
+/// Reads the response to the watch `call`.
+pub async fn events_in(response: Response<Incoming>, call: &Call) -> Result<Result<WatchStream, Status>, Undelivered> {
+    let (head, body) = response.into_parts();
+    if !head.status.is_success() {
+        let bytes = read(body).await.map_err(|status| Undelivered { status, was_sent: true })?;
+        return Ok(Err(Status::from_wire(head.status.as_u16(), &bytes)));
+    }
+    let lines = Lines::of(call.target.group_resource());
+    let events = stream::unfold((body, lines, false), |(mut body, mut lines, ended)| async move {
+        if ended {
+            return None;
+        }
+        loop {
+            if let Some(event) = lines.next_event() {
+                let ended = event.is_err();
+                return Some((event, (body, lines, ended)));
+            }
+            match body.frame().await? {
+                Ok(frame) => lines.feed(frame.data_ref().map_or(&[][..], |bytes| &bytes[..])),
+                Err(error) => {
+                    let lost = unavailable(format!("the watch was interrupted: {error}"));
+                    return Some((Err(lost), (body, lines, true)));
+                }
+            }
+        }
+    });
+    Ok(Ok(events.boxed()))
 }
 
 /// Reads a whole body, up to [`ANSWER_BYTES_MAX`].

@@ -40,6 +40,11 @@ pub async fn layer(api: &Api, progress: &RequestState, next: impl Next) -> Answe
         return Status::no_quorum("other servers").into_response();
     }
 
+    // The leader decides these. An administrator may have no other server's address, and has to repair the cluster.
+    if needs == Needs::Quorum && progress.line.verb != "watch" && api.store.is_left_behind() && is_master() {
+        return next.await;
+    }
+
     let refusal = api.no_quorum().await;
     if needs == Needs::Quorum || (needs == Needs::Master && !is_master()) {
         return refusal.into_response();

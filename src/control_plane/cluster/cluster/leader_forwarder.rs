@@ -11,8 +11,9 @@ use super::PeerClient;
 use super::peer_client::PROXY;
 use skiff_apiserver::aggregate::remote::set_user_headers;
 use skiff_apiserver::leader_forwarder::{HANDED_OVER, LeaderForwarder, NoAnswer, Request, is_not_leader};
-use skiff_client::remote::reply;
+use skiff_client::WatchStream;
 use skiff_client::remote::request::Wire;
+use skiff_client::remote::{events_in, reply};
 use skiff_object::{Answer, Call, Reason, Status, User};
 use skiff_store::{Health, Role, Store};
 
@@ -44,6 +45,20 @@ impl RemoteLeader {
         let warnings = headers.get_all(header::WARNING).iter().filter_map(reply::warning).collect();
         let reply = reply::read(call, code == StatusCode::CREATED, bytes).map_err(NoAnswer::Lost)?;
         Ok(Answer { reply, warnings })
+    }
+
+    /// Starts a watch of an in-process client at the leader.
+    pub async fn watch(&self, call: &Call) -> Result<WatchStream, Status> {
+        let address =
+            self.address().ok_or_else(|| Status::new(Reason::ServiceUnavailable, "no server is the leader"))?;
+        let mut request = http::Request::get(Wire::of(call)?.path).header(header::ACCEPT, "application/json");
+        if let Some(headers) = request.headers_mut() {
+            set_user_headers(headers, &call.user);
+        }
+        let request = request.body(Full::default()).map_err(Status::internal)?;
+
+        let events = async { events_in(self.peer_client.open_watch(&address, request).await?, call).await };
+        events.await.unwrap_or_else(|failure| Err(failure.status))
     }
 
     /// Address of the leader, if it is another server.

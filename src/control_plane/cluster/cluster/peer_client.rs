@@ -203,6 +203,16 @@ impl PeerClient {
         tokio::time::timeout(limit, asking).await.unwrap_or_else(late)
     }
 
+    /// Sends a user's request whose response has no end.
+    pub(super) async fn open_watch(
+        &self,
+        address: &str,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, Undelivered> {
+        let (remote, request) = self.address_to(address, request)?;
+        remote.deliver(PROXY, request).await
+    }
+
     /// Sends a bidirectional streaming request to the server at `address`.
     pub async fn stream(&self, address: &str, request: Request<StreamBody>) -> Result<Response<Incoming>, Undelivered> {
         let (remote, request) = self.address_to(address, request)?;

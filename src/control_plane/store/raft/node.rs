@@ -33,7 +33,7 @@ const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
 /// A new commit index is written after this time, unless entries take it along.
 const COMMIT_TICKS: usize = 10;
-/// A server whose write takes longer stops answering heartbeats. Others must not count on it for a quorum.
+/// A server whose write takes longer stops answering heartbeats, and stops leading. Others must not count on it.
 const WRITE_TICKS_MAX: usize = 200;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const READY_BYTES_MAX: u64 = 8 << 20;
@@ -343,6 +343,10 @@ impl Node {
         self.writing.is_some()
     }
 
+    pub(crate) fn is_disk_hung(&self) -> bool {
+        self.writing.as_ref().is_some_and(|write| write.ticks > WRITE_TICKS_MAX)
+    }
+
     pub fn base(&self) -> Position {
         self.raw.store().base()
     }
@@ -374,6 +378,7 @@ impl Node {
     fn take_ready(&mut self) -> Work {
         let mut work = Work::default();
         let mut bytes = 0;
+        let is_disk_hung = self.is_disk_hung();
         while bytes < READY_BYTES_MAX && self.raw.has_ready() {
             let mut ready = self.raw.ready();
             if !ready.snapshot().is_empty() {
@@ -409,11 +414,14 @@ impl Node {
                 self.raw.mut_store().set_hard_state(hard_state.clone());
                 next.write.hard_state = Some(hard_state.clone());
             }
-            let is_disk_hung = self.writing.as_ref().is_some_and(|write| write.ticks > WRITE_TICKS_MAX);
             for message in ready.take_persisted_messages() {
-                // Behind a slow write, it would make the leader resign for want of a quorum.
-                let is_sign_of_life = message.get_msg_type() == MessageType::MsgHeartbeatResponse && !is_disk_hung;
-                if is_sign_of_life { &mut work.messages } else { &mut next.promises }.push(message);
+                match (message.get_msg_type(), is_disk_hung) {
+                    // Behind a slow write, it would make the leader resign for want of a quorum.
+                    (MessageType::MsgHeartbeatResponse, false) => work.messages.push(message),
+                    // These would pile up for as long as the disk hangs.
+                    (MessageType::MsgHeartbeatResponse | MessageType::MsgRequestPreVote, true) => (),
+                    _ => next.promises.push(message),
+                }
             }
             next.must_sync |= ready.must_sync();
             if next.write.reset.is_some() && next.write.hard_state.is_none() {
@@ -610,7 +618,7 @@ mod tests {
         assert_eq!(answers, [MessageType::MsgHeartbeatResponse; WRITE_TICKS_MAX], "the last tick is one too many");
 
         node.log().append(&write).unwrap();
-        assert_eq!(kinds(&node.written(1)), [MessageType::MsgAppendResponse, MessageType::MsgHeartbeatResponse]);
+        assert_eq!(kinds(&node.written(1)), [MessageType::MsgAppendResponse]);
     }
 
     #[test]

@@ -85,6 +85,11 @@ impl Driver {
         !self.members.current().is_voter(self.id) && !self.is_alive(leader)
     }
 
+    pub(super) fn others_have_quorum(&self) -> bool {
+        let voters = &self.members.current().voters;
+        voters.iter().filter(|voter| **voter != self.id && self.is_alive(**voter)).count() > voters.len() / 2
+    }
+
     fn is_alive(&self, id: u64) -> bool {
         self.heard.get(&id).is_some_and(|heard| self.clock.elapsed().saturating_sub(*heard) < ALIVE_MAX)
     }

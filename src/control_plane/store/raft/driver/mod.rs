@@ -4,6 +4,7 @@
 //! is applied. A single-member cluster without requests does nothing: no ticks, no writes.
 
 mod elections;
+mod hung_disk;
 mod members;
 mod renewals;
 mod rewrite;
@@ -229,7 +230,7 @@ impl Driver {
         loop {
             tokio::select! {
                 biased;
-                _ = ticks.tick(), if !self.is_alone() || self.is_full() => self.tick(),
+                _ = ticks.tick(), if !self.is_alone() || self.is_full() || self.writing.is_some() => self.tick(),
                 written = settled(&mut self.writing) => self.on_written(written),
                 taken = settled(&mut self.checkpointing) => self.on_checkpoint(taken),
                 scrubbed = settled(&mut self.scrubbing) => self.on_scrubbed(scrubbed),
@@ -346,6 +347,7 @@ impl Driver {
         }
         // On every tick: Raft periodically forgets which servers are reachable, and any other period could match that.
         self.resign_witness();
+        self.notice_hung_disk();
     }
 
     fn accept_proposal(&mut self, proposal: Proposal) {
@@ -354,7 +356,7 @@ impl Driver {
         let refusal = match health {
             Health::LogFailed { reason } => Some(ProposeError::LogFailed { reason }),
             Health::DiskFull if self.clock.elapsed() < self.retry_at => Some(ProposeError::DiskFull),
-            Health::DiskFull | Health::Good | Health::Unreachable { .. } => None,
+            Health::DiskFull | Health::DiskHung | Health::Good | Health::Unreachable { .. } => None,
         };
         match (proposal.volatile, refusal) {
             (_, Some(error @ ProposeError::LogFailed { .. })) => drop(proposal.reply.send(Err(error))),
@@ -451,6 +453,10 @@ impl Driver {
 
     /// Puts queued proposals into one entry, unless a write is in progress.
     fn form_entry(&mut self) {
+        if self.node.is_disk_hung() && !self.node.is_leader() && !self.is_alone() {
+            // The new leader can have them at once.
+            return self.queue.refuse_waiting(&self.not_leader());
+        }
         if !self.queue.is_waiting() || self.node.is_writing() {
             return;
         }
@@ -510,6 +516,7 @@ impl Driver {
         self.rewrite_written(written.is_ok());
         match written {
             Ok(last_index) => {
+                self.notice_answering_disk();
                 let was_full = self.is_full();
                 if was_full {
                     tracing::info!("disk space is available again: accepting writes");
