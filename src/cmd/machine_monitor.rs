@@ -65,7 +65,12 @@ impl MachineMonitor {
             drop(changed);
 
             let next_round = Instant::now() + self.period;
-            join_all(machines.iter_mut().map(|(name, machine)| self.examine(name, machine))).await;
+            let leads = self.store.leads();
+            join_all(machines.iter_mut().map(|(name, machine)| self.probe(name, machine, leads))).await;
+            if self.is_cut_off(&machines).await {
+                machines.values_mut().for_each(|machine| machine.evidence.discount_misses());
+            }
+            join_all(machines.iter_mut().map(|(name, machine)| self.judge(name, machine, leads))).await;
             // A new leader begins at once.
             if let Ok(Err(_closed)) = timeout_at(next_round, role.changed()).await {
                 return std::future::pending().await;
@@ -98,12 +103,11 @@ impl MachineMonitor {
         }
     }
 
-    async fn examine(&self, name: &str, machine: &mut Machine) {
+    async fn probe(&self, name: &str, machine: &mut Machine, leads: bool) {
         // After a restore, the address may belong to the original cluster.
         if is_absent_since_restore(&self.cache.snapshot(), name) {
             return;
         }
-        let leads = self.store.leads();
         let mut is_due = match machine.evidence.has_answered() {
             true => leads,
             false => machine.probed_at.is_none_or(|at| at.elapsed() >= STRANGER_INTERVAL),
@@ -113,7 +117,32 @@ impl MachineMonitor {
             machine.probed_at = Some(Instant::now());
             is_due = machine.evidence.is_in_doubt();
         }
+    }
 
+    /// One of several servers resigns when it is cut off. A single one has to find out by itself.
+    async fn is_cut_off(&self, machines: &BTreeMap<String, Machine>) -> bool {
+        let snap = self.cache.snapshot();
+        let is_suspected = |name: &str| snap.find::<Node>("", name).is_some_and(|node| is_silent(&node));
+        let trusted = machines.iter().filter(|(name, machine)| machine.evidence.has_answered() && !is_suspected(name));
+        let (missing, answering): (Vec<&Machine>, Vec<&Machine>) =
+            trusted.map(|(_, machine)| machine).partition(|machine| machine.evidence.is_missing());
+        if missing.is_empty() || !self.store.is_alone() {
+            return false;
+        }
+        let Ok(survey) = Survey::take().await else { return true };
+
+        let is_own = |machine: &&Machine| survey.addresses.iter().any(|own| own.network.addr() == machine.address.ip());
+        let is_plugged_in = |machine: &&Machine| {
+            survey.addresses.iter().any(|own| own.has_carrier && own.network.contains(&machine.address.ip()))
+        };
+        // A switch has a carrier long before it forwards. If the machines have really died, their heartbeats tell.
+        answering.iter().all(is_own) && (missing.len() > 1 || !missing.iter().all(is_plugged_in))
+    }
+
+    async fn judge(&self, name: &str, machine: &mut Machine, leads: bool) {
+        if is_absent_since_restore(&self.cache.snapshot(), name) {
+            return;
+        }
         let heartbeat = self.cache.snapshot().renewed_at(&LEASE.key(NODE_LEASE_NAMESPACE, name));
         if std::mem::replace(&mut machine.last_heartbeat, heartbeat).is_some_and(|last| Some(last) != heartbeat) {
             machine.evidence.note_heartbeat();

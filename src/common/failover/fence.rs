@@ -55,6 +55,11 @@ impl Fence {
         now >= self.until
     }
 
+    /// Returns whether pods were guarded, and their lease has run out.
+    pub fn has_run_out(&self, now: Duration) -> bool {
+        !self.pod_uids.is_empty() && self.until > Duration::ZERO && self.has_expired(now)
+    }
+
     /// Returns `None` if this process cannot know yet whether the lease lists the pod.
     pub fn allows(&self, pod_uid: &str, now: Duration) -> Option<bool> {
         if self.pod_uids.contains(pod_uid) { Some(!self.has_expired(now)) } else { self.has_settled.then_some(true) }

@@ -16,6 +16,7 @@ use skiff_object::{Body, Call, ObjectRef, Options, Tree};
 
 pub const ANNOTATION: &str = "failover.skiff.io/lease";
 const FIRST_RELEASE: Release = Release::new(0, 5);
+const FIRST_ANNOUNCING_RELEASE: Release = Release::new(0, 6);
 
 /// A renewal lasts this long from the moment before its read was sent.
 pub const DURATION: Duration = Duration::from_secs(18);
@@ -86,6 +87,11 @@ pub struct Leader {
 /// Returns whether the node's kubelet is of a release with fail-over.
 pub fn is_known_to(node: &Node) -> bool {
     Release::of(&node.status.node_info.kubelet_version).is_some_and(|release| release >= FIRST_RELEASE)
+}
+
+/// Returns whether the node's kubelet keeps the promise of [`may_be_exclusive`](crate::mobility::may_be_exclusive).
+pub fn announces_starts(node: &Node) -> bool {
+    Release::of(&node.status.node_info.kubelet_version).is_some_and(|release| release >= FIRST_ANNOUNCING_RELEASE)
 }
 
 /// Returns the options of a node's reads and writes. They need a server, which leaves out all of the Node but the lease.

@@ -12,6 +12,9 @@ const PASSING_TAINTS: [&str; 3] = ["node.kubernetes.io/", "node.cloudprovider.ku
 /// A larger cluster is taken to have another node without a taint, which spares its agents the list of all Nodes.
 const FEW_NODES: usize = 10;
 
+/// The leader gives this condition to the pods of a Deployment with the strategy `Recreate`, which a node may not read.
+pub const EXCLUSIVE_CONDITION: &str = "failover.skiff.io/Exclusive";
+
 /// The later variants are the more careful ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mobility {
@@ -57,11 +60,20 @@ fn of_owner(pod: &ObjectView<Pod>, storage: Mobility) -> Mobility {
     match pod.meta().controller().map(|owner| owner.kind.as_str()) {
         None | Some("DaemonSet" | "Node") => Mobility::Stays,
         Some("StatefulSet") => storage.max(Mobility::Exclusive),
+        Some("ReplicaSet") if pod.condition(EXCLUSIVE_CONDITION).is_some() => storage.max(Mobility::Exclusive),
         Some("ReplicaSet" | "ReplicationController") => storage,
         // Nothing says whether a Job or an operator can bear a second copy, or the end of a pod that is only cut off.
         Some(_) if storage == Mobility::Replaceable => Mobility::Stays,
         Some(_) => storage,
     }
+}
+
+/// Returns whether the pod may turn out to be exclusive, without a look at its volumes or the nodes.
+///
+/// A node with a lease starts nothing of such a pod before its stored status has a start time.
+pub fn may_be_exclusive(pod: &ObjectView<Pod>) -> bool {
+    let has_disk = pod.spec.volumes.iter().any(|it| it.persistent_volume_claim.is_some() || it.iscsi.is_some());
+    of_owner(pod, if has_disk { Mobility::Exclusive } else { Mobility::Replaceable }) == Mobility::Exclusive
 }
 
 /// Returns whether it takes the labels and taints of the other nodes to tell if this pod is exclusive.
@@ -139,7 +151,7 @@ fn waits_for_its_node(pod: &Pod) -> bool {
 }
 
 /// Returns whether the node's name comes from the pod's template. A scheduler's binding leaves no managed field.
-fn names_its_node(pod: &ObjectView<Pod>) -> bool {
+pub fn names_its_node(pod: &ObjectView<Pod>) -> bool {
     std::str::from_utf8(&pod.object().bytes()).is_ok_and(|json| json.contains(r#""f:nodeName":{}"#))
 }
 

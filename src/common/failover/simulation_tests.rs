@@ -1,6 +1,7 @@
 //! One node and changing leaders under seeded faults. The decisions are those of [`crate::lease`] and [`crate::fence`].
 //!
 //! The judge knows which pods write on the machine. The leader must never have deleted one of those.
+//! While one fault lasts, the judge also demands that the pod runs or is released in time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,10 +11,13 @@ use rand::{RngExt, SeedableRng};
 
 use crate::fence::{Fence, Renewal};
 use crate::lease::{DURATION, Holder, HolderStep, Leader, Lease, Pods, RENEW_INTERVAL, State, WATCHDOG_TIMEOUT};
+use crate::suspicion::Signs;
 
 const TICK: Duration = Duration::from_millis(250);
 const TICKS: u32 = 2_400;
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+/// A pod may be down for so long before the leader releases it.
+const DOWNTIME_MAX: Duration = Duration::from_secs(60);
 
 /// A rule that a run leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +32,26 @@ enum Weakness {
     LateWritesAreForgotten,
     NodeReturnsUnclean,
     PodsAreReleasedUnanswered,
+    UnannouncedPodsStart,
+    UnreadyNodeIsTrusted,
+    UnstartedPodsStay,
 }
+
+/// A fault that does not end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Breakdown {
+    Power,
+    /// The machine dies when it has just got a new pod.
+    PowerAfterBinding,
+    /// A server's store takes no entries, and its node gets no renewal. Its heartbeats still arrive.
+    Store,
+    ReadOnlyDisk,
+    /// The pods cannot be killed either.
+    HungDisk,
+}
+
+const BREAKDOWNS: [Breakdown; 5] =
+    [Breakdown::Power, Breakdown::PowerAfterBinding, Breakdown::Store, Breakdown::ReadOnlyDisk, Breakdown::HungDisk];
 
 #[derive(Clone, Default)]
 struct Record {
@@ -41,6 +64,8 @@ enum Message {
     Read { call: Duration },
     Write { call: Option<Duration>, record: Record },
     Delete(String),
+    Announce(String),
+    DeleteUnannounced(String),
     ReadAnswer { call: Duration, record: Record },
     Written { call: Duration },
 }
@@ -79,6 +104,7 @@ struct Faults {
     giving_back: Duration,
     turned_off: Duration,
     leader_cache_stale: Duration,
+    disk_failed: Duration,
 }
 
 struct World {
@@ -90,6 +116,9 @@ struct World {
     in_flight: Vec<(Duration, Message)>,
     record: Record,
     pods: Pods,
+    /// The pods whose start time is stored.
+    announced: BTreeSet<String>,
+    breakdown: Option<Breakdown>,
     deletions: u32,
     machine: Machine,
     /// The leader's cache, and since when it has seen that lease.
@@ -110,6 +139,8 @@ impl World {
             in_flight: Vec::new(),
             record: Record::default(),
             pods: Pods::from([("0".into(), String::new())]),
+            announced: BTreeSet::new(),
+            breakdown: None,
             deletions: 0,
             machine: Machine::default(),
             seen: Record::default(),
@@ -144,8 +175,36 @@ impl World {
             // Another leader knows nothing of the time that has passed.
             21 => self.seen_since = self.now,
             22..=30 => self.faults.guard_stalled = self.now + WATCHDOG_TIMEOUT - 4 * TICK,
+            31 => self.faults.disk_failed = until,
+            32 => (self.faults.disk_failed, self.faults.pods_unkillable) = (until, until),
             _ => (),
         }
+    }
+
+    fn break_down(&mut self, breakdown: Breakdown) {
+        self.breakdown = Some(breakdown);
+        match breakdown {
+            Breakdown::Power | Breakdown::PowerAfterBinding => {
+                self.machine = Machine::default();
+                self.faults.process_stalled = Duration::MAX;
+            }
+            Breakdown::Store => self.faults.answers_lost = Duration::MAX,
+            Breakdown::ReadOnlyDisk => self.faults.disk_failed = Duration::MAX,
+            Breakdown::HungDisk => {
+                (self.faults.disk_failed, self.faults.pods_unkillable) = (Duration::MAX, Duration::MAX)
+            }
+        }
+        if breakdown == Breakdown::PowerAfterBinding {
+            self.pods.clone().into_keys().for_each(|uid| self.deliver(Message::Delete(uid)));
+        }
+    }
+
+    /// During a breakdown, the leader goes by what it can really see.
+    fn signs(&self, breakdown: Breakdown) -> Signs {
+        let is_dead = matches!(breakdown, Breakdown::Power | Breakdown::PowerAfterBinding);
+        let has_reason = self.now < self.faults.disk_failed || self.machine.process.gate.has_run_out(self.node_time());
+        let is_unready = has_reason && !self.has(Weakness::UnreadyNodeIsTrusted);
+        Signs { is_silent: is_dead, is_heartbeat_late: false, is_unready }
     }
 
     fn tick(&mut self) {
@@ -198,6 +257,9 @@ impl World {
                     self.pods.insert(self.deletions.to_string(), String::new());
                 }
             }
+            Message::Announce(uid) if self.pods.contains_key(&uid) => _ = self.announced.insert(uid),
+            Message::DeleteUnannounced(uid) if !self.announced.contains(&uid) => self.deliver(Message::Delete(uid)),
+            Message::Announce(_) | Message::DeleteUnannounced(_) => (),
             Message::ReadAnswer { call, record } if self.machine.process.call == Some(call) => self.hold(call, record),
             Message::Written { call } if self.machine.process.call == Some(call) => {
                 self.machine.process.is_sure = true;
@@ -212,12 +274,18 @@ impl World {
 
     fn run_kubelet(&mut self) {
         let now = self.node_time();
-        for uid in self.pods.keys() {
-            if self.machine.process.gate.allows(uid, now).unwrap_or(self.has(Weakness::PodsStartUnasked)) {
-                self.machine.writers.insert(uid.clone());
+        for uid in self.pods.clone().into_keys() {
+            let is_announced = self.announced.contains(&uid);
+            if !is_announced {
+                self.send(Message::Announce(uid.clone()), self.faults.requests_lost);
+            }
+            let is_allowed =
+                self.machine.process.gate.allows(&uid, now).unwrap_or(self.has(Weakness::PodsStartUnasked));
+            if is_allowed && (is_announced || self.has(Weakness::UnannouncedPodsStart)) {
+                self.machine.writers.insert(uid);
             }
         }
-        if now >= self.machine.process.next_read {
+        if now >= self.machine.process.next_read && self.now >= self.faults.disk_failed {
             let call = self.begin_call();
             self.send(Message::Read { call }, self.faults.requests_lost);
         }
@@ -317,11 +385,15 @@ impl World {
         }
 
         let haste = if self.has(Weakness::LeaderIgnoresTheWatchdog) { 2 * WATCHDOG_TIMEOUT } else { Duration::ZERO };
+        let is_suspect = match self.breakdown {
+            Some(breakdown) => self.signs(breakdown).call_for_revocation(),
+            // Suspicion may be as wrong as it likes.
+            None => self.now - self.seen_since > RENEW_INTERVAL && self.random.random_ratio(1, 4),
+        };
         let leader = Leader {
             is_enabled: self.now >= self.faults.turned_off,
             is_abandoned: false,
-            // Suspicion may be as wrong as it likes.
-            is_suspect: self.now - self.seen_since > RENEW_INTERVAL && self.random.random_ratio(1, 4),
+            is_suspect,
             unchanged_for: self.now - self.seen_since + haste,
         };
         let lease = leader.step(self.seen.lease.as_ref(), self.seen.revision);
@@ -330,7 +402,27 @@ impl World {
             self.send(Message::Write { call: None, record }, Duration::ZERO);
         } else if let Some(fenced) = lease.filter(|lease| lease.state == State::Fenced) {
             fenced.pods.into_keys().for_each(|uid| self.send(Message::Delete(uid), Duration::ZERO));
+            if !self.has(Weakness::UnstartedPodsStay) {
+                self.pods
+                    .clone()
+                    .into_keys()
+                    .for_each(|uid| self.send(Message::DeleteUnannounced(uid), Duration::ZERO));
+            }
         }
+    }
+
+    /// Returns whether the pod is released in time, and has stopped writing by then.
+    fn outlasts(&mut self, breakdown: Breakdown) -> bool {
+        let healthy_ticks = self.random.random_range(40..80);
+        (0..healthy_ticks).for_each(|_| self.tick());
+        self.break_down(breakdown);
+
+        let deletions = self.deletions;
+        let deadline = self.now + DOWNTIME_MAX;
+        while self.deletions == deletions && self.now < deadline {
+            self.tick();
+        }
+        self.deletions > deletions && self.machine.writers.is_empty()
     }
 
     /// Returns whether no deleted pod has ever written.
@@ -377,6 +469,24 @@ fn restarts_wrong_suspicion_and_short_outages_end_no_pod() {
 }
 
 #[test]
+fn a_pod_leaves_a_broken_machine_in_time() {
+    for (seed, breakdown) in (0..500).zip(BREAKDOWNS.into_iter().cycle()) {
+        assert!(World::new(seed, None).outlasts(breakdown), "seed {seed}: {breakdown:?}");
+    }
+}
+
+#[test]
+fn every_rule_of_progress_is_needed() {
+    for (weakness, breakdown) in [
+        (Weakness::UnreadyNodeIsTrusted, Breakdown::Store),
+        (Weakness::UnreadyNodeIsTrusted, Breakdown::ReadOnlyDisk),
+        (Weakness::UnstartedPodsStay, Breakdown::PowerAfterBinding),
+    ] {
+        assert!(!World::new(0, Some(weakness)).outlasts(breakdown), "{weakness:?}, {breakdown:?}");
+    }
+}
+
+#[test]
 fn every_rule_is_needed() {
     for weakness in [
         Weakness::LeaseCountsFromTheAnswer,
@@ -389,6 +499,7 @@ fn every_rule_is_needed() {
         Weakness::LateWritesAreForgotten,
         Weakness::NodeReturnsUnclean,
         Weakness::PodsAreReleasedUnanswered,
+        Weakness::UnannouncedPodsStart,
     ] {
         assert!((0..20_000).any(|seed| !World::new(seed, Some(weakness)).survives_faults()), "{weakness:?}");
     }

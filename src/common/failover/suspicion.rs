@@ -11,6 +11,21 @@ pub fn is_silent(node: &Node) -> bool {
     node.condition(CONDITION).is_some_and(Condition::is_true)
 }
 
+/// What the leader knows of a node with a lease.
+#[derive(Clone, Copy, Debug)]
+pub struct Signs {
+    pub is_silent: bool,
+    pub is_heartbeat_late: bool,
+    /// A node says so if its disk has failed or its lease has run out. With other reasons, it takes the lease back.
+    pub is_unready: bool,
+}
+
+impl Signs {
+    pub fn call_for_revocation(self) -> bool {
+        self.is_silent || self.is_heartbeat_late || self.is_unready
+    }
+}
+
 /// This is what one server has seen of one machine.
 #[derive(Default)]
 pub struct Evidence {
@@ -33,6 +48,15 @@ impl Evidence {
 
     pub fn has_answered(&self) -> bool {
         self.has_answered
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.misses > 0
+    }
+
+    /// The probes have not left this machine.
+    pub fn discount_misses(&mut self) {
+        self.misses = 0;
     }
 
     /// Returns whether the next probe should follow at once.

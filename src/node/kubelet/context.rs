@@ -27,6 +27,8 @@ pub struct Context {
     /// `None` if no cgroup file system is mounted.
     pub cgroups: Option<Cgroups>,
     pub cgroup_features: CgroupFeatures,
+    /// The device of the data directory.
+    pub data_device: Option<u64>,
     /// On the disk of the runtime's images.
     pub image_dir: std::path::PathBuf,
     pub images: skiff_runtime::images::context::Context,
@@ -48,6 +50,7 @@ pub struct Context {
     pub cpus: Option<super::devices::cpus::Cpus>,
     /// Notified when the shared CPUs or their containers may have changed.
     pub cpus_changed: tokio::sync::Notify,
+    pub container_started: tokio::sync::Notify,
     pub cpu_rates: super::usage::rates::CpuRates,
     pub counts: Counts,
     /// Probe metrics, served at `/metrics/probes`.

@@ -9,6 +9,7 @@ pub mod config;
 pub mod context;
 pub mod csi;
 pub mod devices;
+mod disks;
 pub mod dra;
 pub mod evict;
 pub mod failover;
@@ -112,7 +113,15 @@ pub fn start(scope: &Scope, mut config: Config, shared: Shared) -> Arc<Shutdown>
         .supervise_with("startup code", std::process::id(), |pid| Box::pin(skiff_runtime::startup_code::release(*pid)));
     let obstacle = node::Obstacle::default();
     let devices = devices::Inventory::default();
+    let disk_failure = tokio::sync::watch::Sender::default();
+    scope.supervise_with(
+        "node disks",
+        (config.paths(), disk_failure.clone(), gate.clone()),
+        |(paths, failure, gate)| Box::pin(disks::failures::watch_node(paths, failure, gate)),
+    );
     let node = node::Node {
+        disk_failure: disk_failure.subscribe(),
+        gate: gate.clone(),
         config: config.clone(),
         facts: facts.clone(),
         client: client.clone(),
@@ -202,7 +211,10 @@ impl Startup {
 }
 
 fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>, gateway: Arc<dyn skiff_restic::Gateway>) {
+    evict::note_first_pressure(&ctx);
     evict::own_work::publish_floors(&ctx);
+    scope.supervise_with("disks of volumes", ctx.clone(), |ctx| Box::pin(disks::failures::watch_volumes(ctx)));
+    scope.supervise_with("disk space", ctx.clone(), |ctx| Box::pin(disks::space::run(ctx)));
     scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(skiff_runtime::images::folder::run(&ctx.images)));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
@@ -341,6 +353,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
     };
 
     Arc::new(Context {
+        data_device: disks::device_of(&config.data_dir),
         image_dir,
         images,
         volumes,
@@ -359,6 +372,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         has_user_namespaces: handlers.iter().any(|handler| handler.features.is_some_and(|it| it.user_namespaces)),
         cpus: config.settings.reserved_cpus.as_ref().map(devices::cpus::Cpus::read),
         cpus_changed: Default::default(),
+        container_started: Default::default(),
         cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),

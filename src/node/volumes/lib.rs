@@ -21,6 +21,7 @@ pub mod holds;
 mod host_path;
 pub mod in_use;
 mod local;
+pub mod local_usage;
 pub mod metrics;
 pub mod mirror;
 mod mount_points;
@@ -82,6 +83,8 @@ pub struct MountedVolume {
     pub publication: Option<Publication>,
     /// Whether the runtime may give its files the container's SELinux label.
     pub may_relabel: bool,
+    /// The directory of a claim's `local` or `hostPath` volume.
+    pub local_directory: Option<PathBuf>,
 }
 
 impl MountedVolume {
@@ -95,6 +98,7 @@ impl MountedVolume {
             needs_refresh: false,
             publication: None,
             may_relabel: false,
+            local_directory: None,
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::csi::Driver;
 use crate::csi::proto::{Capability, Unit, VolumeStats};
 use crate::csi::publish::Publication;
 use crate::disk::Disk;
+use crate::local_usage::LocalClaim;
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
 use skiff_pod::spec::{NodePod, Volume};
@@ -56,8 +57,17 @@ struct Gauge {
     claim: [String; 2],
     path: PathBuf,
     publication: Option<Publication>,
+    local: Option<LocalClaim>,
+    is_writable: bool,
     /// Held by the thread that measures, so that a dead mount blocks only one.
     busy: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A local claim that pods have mounted.
+pub struct MountedClaim {
+    pub claim: LocalClaim,
+    /// The UIDs of the pods that may write to it.
+    pub writers: Vec<String>,
 }
 
 /// The usage of a claim's volume.
@@ -79,12 +89,19 @@ impl Mounts {
         STORAGE_SECONDS.with(&["volume_mount", status, &plugin]).observe(took);
         STORAGE_ERRORS.with(&["volume_mount", &plugin]).add(u64::from(mounted.is_none()));
         let mut mounts = self.lock();
+        let local = claim.as_ref().zip(mounted.and_then(|it| it.local_directory.as_ref())).map(|(name, path)| {
+            let mut known = mounts.values().filter_map(|mount| mount.gauge.as_ref()?.local.as_ref());
+            let shared = known.find(|it| it.path == *path && it.namespace == pod.namespace() && it.name == *name);
+            shared.cloned().unwrap_or_else(|| LocalClaim::new(pod.namespace(), name, path))
+        });
         let mount = mounts.entry([pod.uid().into(), volume.name.clone()]).or_default();
         if let Some(mounted) = mounted.filter(|_| !mount.is_mounted) {
             let gauge = claim.filter(|_| !mounted.is_device || mounted.publication.is_some()).map(|claim| Gauge {
                 claim: [pod.namespace().into(), claim],
                 path: mounted.path.clone(),
                 publication: mounted.publication.clone(),
+                local,
+                is_writable: !mounted.read_only,
                 busy: Arc::default(),
             });
             *mount = Mount { is_mounted: true, gauge };
@@ -99,6 +116,18 @@ impl Mounts {
             Some(ClaimUse { pod_uid, volume, claim: gauge.claim, disk })
         });
         join_all(each).await.into_iter().flatten().collect()
+    }
+
+    pub fn local_claims(&self) -> Vec<MountedClaim> {
+        let mut claims = BTreeMap::new();
+        for ([pod_uid, _], mount) in self.lock().iter() {
+            let Some(Gauge { claim: name, local: Some(claim), is_writable, .. }) = &mount.gauge else { continue };
+            let mounted = claims
+                .entry(name.clone())
+                .or_insert_with(|| MountedClaim { claim: claim.clone(), writers: Vec::new() });
+            mounted.writers.extend(is_writable.then(|| pod_uid.clone()));
+        }
+        claims.into_values().collect()
     }
 
     pub fn forget(&self, pod_uid: &str) {
@@ -129,7 +158,8 @@ impl Gauge {
         let Some(publication) = &self.publication else {
             let busy = self.busy.clone().lock_owned().await;
             let path = self.path.clone();
-            return Scope::blocking(move || (Disk::of(&path), busy).0).await;
+            let disk = Scope::blocking(move || (Disk::of(&path), busy).0).await?;
+            return Some(self.local.as_ref().and_then(LocalClaim::usage).map_or(disk, |usage| usage.as_disk(disk)));
         };
 
         let driver = Driver::connect(ctx, &publication.driver).await.ok()?;

@@ -50,7 +50,7 @@ async fn by_type(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<Mounte
         Source::HostPath { .. } if !wanted.mount_options.is_empty() => {
             Err(VolumeError::MountOptions(wanted.name.clone()))
         }
-        Source::HostPath { path, kind } => Ok(wanted.mounted_at(checked_host_path(path, kind).await?)),
+        Source::HostPath { path, kind } => Ok(wanted.in_directory(path, checked_host_path(path, kind).await?)),
         Source::Local { path, fs_type } => local_volume(ctx, pod, wanted, path, fs_type).await,
         Source::Nfs(_) | Source::Iscsi(_) | Source::Csi(_) if IS_DRILL.load(Ordering::Relaxed) => {
             let why = "a restore drill uses no NFS, iSCSI or CSI volumes, because they belong to the running cluster";
@@ -105,6 +105,7 @@ async fn local_volume(
     let options = wanted.mount_options.clone();
     let read_only = wanted.read_only;
     let has_propagation = propagates_mounts(pod);
+    let directory = path.clone();
     let set_up = Scope::blocking(move || {
         local::set_up(&local::Directory {
             path: &path,
@@ -125,7 +126,7 @@ async fn local_volume(
         );
         ctx.recorder.record(ObjectEvent::warning(pod.reference(None), "AlreadyMountedVolume", message));
     }
-    Ok(wanted.mounted_at(ready.path))
+    Ok(wanted.in_directory(&directory, ready.path))
 }
 
 fn propagates_mounts(pod: &NodePod) -> bool {

@@ -95,6 +95,11 @@ impl Wanted {
         }
     }
 
+    /// As [`Self::mounted_at`], for a volume whose files are in `directory` on this node.
+    pub(crate) fn in_directory(&self, directory: &Path, path: PathBuf) -> MountedVolume {
+        MountedVolume { local_directory: Some(directory.into()), ..self.mounted_at(path) }
+    }
+
     /// `None` if no `fsGroup` is to be applied.
     pub fn owner(&self, pod: &NodePod) -> Option<Owner> {
         let policy = pod.spec.security_context.fs_group_change_policy.as_deref();

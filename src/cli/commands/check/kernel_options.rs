@@ -52,6 +52,7 @@ const FEATURES: &[Feature] = &[
         "the bandwidth annotations of pods",
         "NET_SCHED NET_SCH_TBF NET_SCH_INGRESS NET_CLS_U32 NET_CLS_ACT NET_ACT_MIRRED IFB",
     ),
+    optional("fencing by --failover", "WATCHDOG WATCHDOG_CORE WATCHDOG_SYSFS"),
     optional("pods with hostUsers: false", "USER_NS"),
     optional("huge pages", "HUGETLBFS CGROUP_HUGETLB"),
     optional("the sandbox's limits on files", "SECURITY_LANDLOCK"),

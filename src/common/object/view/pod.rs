@@ -150,7 +150,7 @@ impl Pod {
             || self.status.extended_resource_claim_status.is_some()
     }
 
-    pub(crate) fn has_host_ports(&self) -> bool {
+    pub fn has_host_ports(&self) -> bool {
         let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
         containers.flat_map(|container| &container.ports).any(|port| port.host_port != 0)
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::stateless::{self, Departure};
 use super::{lifecycle, taints};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{condition, to_tree};
@@ -18,6 +19,9 @@ pub static CONTROLLER: Controller = Controller {
     woken_by: &[Wake::By(&NODE, pods_on_retainted_node)],
     reconcile,
 };
+
+/// No change of another node wakes a pod that waits for a place there.
+const PLACE_LOOK_INTERVAL: Duration = Duration::from_secs(15);
 
 fn pods_on_retainted_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let taints = |node: &Option<_>| node.as_ref().and_then(ObjectView::<Node>::new).map(|node| no_execute(&node));
@@ -61,10 +65,31 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         let end = tolerated_until(&pod, taint, snap.now())?;
         Some(reconnected_by.filter(|_| taints::is_evicting(taint)).map_or(end, |by| by.max(end)))
     });
-    if let Some(when) = ends.min() {
+    let early = taints.iter().filter_map(|taint| leaves_early(snap, &pod, &node, taint, reconnected_by)).min();
+    let early = match early {
+        Some(at) if at <= snap.now() && !stateless::can_move(snap, &pod) => {
+            plan.again_after(PLACE_LOOK_INTERVAL);
+            None
+        }
+        early => early,
+    };
+    if let Some(when) = ends.chain(early).min() {
         evict_at(snap, &pod, when, Cause::NodeTaint, plan);
     }
     plan.keep_memo(taints);
+}
+
+fn leaves_early(
+    snap: &Snapshot,
+    pod: &ObjectView<Pod>,
+    node: &ObjectView<Node>,
+    taint: &Taint,
+    reconnected_by: Option<Timestamp>,
+) -> Option<Timestamp> {
+    match stateless::departure(snap, pod, node, taint)? {
+        Departure::Shutdown => Some(snap.now()),
+        Departure::After(wait) => reconnected_by.max(Some(taint.time_added? + wait)),
+    }
 }
 
 /// `kubectl taint` sets no time. Such a taint counts from when this leader first saw it, as does one from the future.

@@ -5,20 +5,20 @@
 
 use std::time::Duration;
 
-use super::{lifecycle, podgc, spread, taints};
+use super::{lifecycle, podgc, spread, stateless, taints};
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan};
-use crate::shared::conditions::condition;
+use crate::shared::conditions::{self, condition};
 use skiff_client::identity::is_absent_since_restore;
 use skiff_client::volumes::attachment::AttachableId;
-use skiff_client::{EventType, ObjectView, Snapshot};
+use skiff_client::{DeleteOptions, EventType, ObjectView, Snapshot};
 use skiff_failover::lease::{self, Leader, Lease, State};
-use skiff_failover::mobility::{self, Mobility};
-use skiff_failover::suspicion::is_silent;
-use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE};
-use skiff_object::tree::to_tree;
+use skiff_failover::mobility::{self, EXCLUSIVE_CONDITION, Mobility};
+use skiff_failover::suspicion::{Signs, is_silent};
+use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE, POD};
+use skiff_object::tree::{json, to_tree};
 use skiff_object::view::{FENCED_VALUE, Node, OUT_OF_SERVICE_TAINT, PersistentVolumeClaim, Pod, Taint};
-use skiff_object::{Key, Timestamp, Tree, TreePath};
+use skiff_object::{Key, PatchKind, Timestamp, Tree, TreePath};
 
 pub static CONTROLLER: Controller = Controller {
     name: "node-controller",
@@ -100,7 +100,12 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let now = plan.elapsed;
     let state = lease.as_ref().map(|lease| lease.state);
     let heartbeat_age = memo.heartbeat.age(snap.renewed_at(&LEASE.key(NODE_LEASE_NAMESPACE, node.name())), now);
-    let is_suspect = is_silent(&node) || heartbeat_age >= lifecycle::heartbeat_late_after(snap, &node);
+    let signs = Signs {
+        is_silent: is_silent(&node),
+        is_heartbeat_late: heartbeat_age >= lifecycle::heartbeat_late_after(snap, &node),
+        is_unready: node.condition("Ready").is_some_and(|ready| ready.status == "False"),
+    };
+    let is_suspect = signs.call_for_revocation();
     let is_silent_for_long =
         memo.silence.age(is_silent(&node), now).min(heartbeat_age) >= REPLACE_AFTER && is_silent(&node);
     let fenced_pods = fenced_pods(snap, &node, lease.as_ref());
@@ -129,6 +134,10 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
 
     release(snap, &node, &fenced_pods, plan);
+    if state == Some(State::Fenced) && lease::announces_starts(&node) {
+        release_unstarted_pods(snap, &node, &fenced_pods, plan);
+    }
+    mark_recreated_pods(snap, &node, plan);
     if leader.is_enabled && (is_silent_for_long || (state == Some(State::Fenced) && !node.is_ready())) {
         replace_other_pods(snap, &node, plan);
     }
@@ -210,12 +219,47 @@ fn release(snap: &Snapshot, node: &ObjectView<Node>, pods: &[ObjectView<Pod>], p
     }
 }
 
+/// A node starts such a pod only when its first status is stored. That write and this one exclude each other.
+fn release_unstarted_pods(snap: &Snapshot, node: &ObjectView<Node>, listed: &[ObjectView<Pod>], plan: &mut Plan) {
+    let nodes = snap.list::<Node>("");
+    for pod in snap.pods_on_node(node.name()) {
+        let is_unstarted = pod.status.start_time.is_none() && listed.iter().all(|other| other.uid() != pod.uid());
+        let has_other_place =
+            || !mobility::names_its_node(&pod) && nodes.iter().any(|it| mobility::could_move_to(&pod, it));
+        let is_released = pod.is_deleting() && pod.meta().deletion_grace_period_seconds() == Some(0);
+        if is_unstarted && !is_released && mobility::may_be_exclusive(&pod) && has_other_place() {
+            let resource_version = Some(pod.object().revision().to_string());
+            let options =
+                DeleteOptions { grace_period_seconds: Some(0), resource_version, ..DeleteOptions::of_uid(pod.uid()) };
+            plan.delete_with(&pod, options, None);
+            plan.steps.push(Step::Resume);
+        }
+    }
+}
+
+fn mark_recreated_pods(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan) {
+    for pod in snap.pods_on_node(node.name()).iter().filter(|pod| !pod.is_terminal()) {
+        let change = match (stateless::is_recreated(snap, pod), pod.condition(EXCLUSIVE_CONDITION).is_some()) {
+            (true, false) => conditions::to_tree(&condition(EXCLUSIVE_CONDITION, "True", "Recreate", "", snap.now())),
+            (false, true) => json!({"type": EXCLUSIVE_CONDITION, "$patch": "delete"}),
+            (true, true) | (false, false) => continue,
+        };
+        let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [change]}});
+        plan.patch_status(&POD, pod.key(), PatchKind::Strategic, body);
+        plan.steps.push(Step::Resume);
+    }
+}
+
 /// The deletion is graceful, so a pod that is only cut off runs until its node hears of it.
 fn replace_other_pods(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan) {
     let nodes = snap.list::<Node>("");
     for pod in snap.pods_on_node(node.name()).iter().filter(|pod| is_worth_replacing(pod, node, &nodes)) {
         let storage = mobility::of_storage(pod, &|key| snap.object(key).cloned());
-        if storage.is_some_and(|storage| mobility::of_pod(pod, &storage, &nodes) == Mobility::Replaceable) {
+        // The pod may not have its condition yet.
+        let is_recreated = stateless::is_recreated(snap, pod);
+        if !is_recreated
+            && storage.is_some_and(|storage| mobility::of_pod(pod, &storage, &nodes) == Mobility::Replaceable)
+        {
             plan.delete(pod, None);
             plan.event(pod, EventType::Warning, "FailedOver", format!("Node {} does not answer", node.name()));
             plan.steps.push(Step::Resume);

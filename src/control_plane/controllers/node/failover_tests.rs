@@ -11,6 +11,10 @@ fn cluster(state: State, version: &str, in_use: &[&str]) -> Snapshot {
     let mut objects = situation(
         r#"pod db node=n1 spec.volumes=[{"name":"v","persistentVolumeClaim":{"claimName":"c"}}]
         pod unlisted node=n1
+        sts set
+        pod set-0 owner=set node=n1 status.startTime=2020-01-01T00:00:00Z
+        pod set-1 owner=set node=n1
+        node n2 status.conditions=[{"type":"Ready","status":"True"}]
         pvc c spec.volumeName=v
         pv v spec.claimRef.uid=pvc-c spec.csi={"driver":"d","volumeHandle":"listed"}"#,
     );
@@ -73,6 +77,13 @@ fn a_node_that_was_rolled_back_is_never_fenced() {
 fn only_the_listed_pods_and_their_disks_are_released() {
     assert_eq!(writes_after(0, &cluster(State::Fenced, "0.5.0", &DISKS)), [format!("in use: {:?}", &DISKS[1..])]);
     assert_eq!(writes_after(0, &cluster(State::Fenced, "0.5.0", &DISKS[1..])), ["delete db"]);
+}
+
+#[test]
+fn an_unlisted_pod_is_released_only_if_its_node_would_have_announced_its_start() {
+    assert_eq!(writes_after(0, &cluster(State::Fenced, "0.6.0", &[])), ["delete db", "delete set-1"]);
+    assert_eq!(writes_after(0, &cluster(State::Fenced, "0.5.0", &[])), ["delete db"]);
+    assert!(writes_after(0, &cluster(State::Revoked, "0.6.0", &[])).is_empty());
 }
 
 /// Returns whether spreading begins for a node whose machine was silent for so many seconds.

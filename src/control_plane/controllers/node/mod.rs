@@ -7,6 +7,7 @@ pub mod ipam;
 pub mod lifecycle;
 pub(crate) mod podgc;
 pub mod spread;
+mod stateless;
 mod taints;
 pub(crate) mod terminated;
 pub mod zones;

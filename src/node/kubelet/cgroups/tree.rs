@@ -270,7 +270,7 @@ pub(crate) fn kill_all_in(dir: &Path) {
 }
 
 /// Returns the processes that it has killed.
-fn kill_processes(mut pids: BTreeSet<i32>) -> BTreeSet<i32> {
+pub(crate) fn kill_processes(mut pids: BTreeSet<i32>) -> BTreeSet<i32> {
     // A process of another PID namespace is listed as 0, which would mean this process group.
     pids.retain(|pid| *pid > 1 && kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok());
     pids

@@ -6,6 +6,7 @@
 
 pub mod limits;
 pub mod memory;
+mod overfull;
 pub(crate) mod own_work;
 pub(crate) mod pressure;
 pub(crate) mod rank;
@@ -52,15 +53,25 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
     tokio::join!(
         memory::run(&ctx, &pods),
         guard_disks_and_pids(&ctx, &pods, &collector),
-        own_work::watch_disks(&ctx, &pods, &collector)
+        own_work::watch_disks(&ctx, &pods, &collector),
+        overfull::run(&ctx, &pods),
     );
 }
 
+/// Has to precede the admission of the first pod.
+pub(crate) fn note_first_pressure(ctx: &Context) {
+    note_pressure(ctx, &new_tracker(ctx).observe(&readings(ctx), ctx.clock.elapsed()));
+}
+
+fn new_tracker(ctx: &Context) -> Tracker {
+    Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction)
+}
+
 async fn guard_disks_and_pids(ctx: &Context, pods: &Pods, collector: &Collector) {
-    let mut tracker = Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction);
+    let mut tracker = new_tracker(ctx);
     let mut observe = || tracker.observe(&readings(ctx), ctx.clock.elapsed());
-    // Admission and the node's conditions do not wait for the first eviction, which needs the pods.
-    note_pressure(ctx, &observe());
+    // The grace periods of soft thresholds begin now.
+    observe();
 
     // Until then, the last evicted pod may be in its grace period. Only a hard threshold does not wait for it.
     let mut settled_at = Duration::ZERO;
@@ -246,8 +257,9 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(NodePod, Du
         let used = of_pod(pod, &used).collect();
         candidates.push(Candidate { pod, used, local, storage, group: group.unwrap_or_default() });
     }
-    let Some(first) = rank::order(&candidates, shared).into_iter().next() else {
-        tracing::warn!("no pod can be evicted");
+    let ranked = rank::order(&candidates, shared);
+    let Some(first) = rank::first_that_helps(&ranked, shared, met.observed.missing()) else {
+        tracing::warn!("no eviction of a pod would relieve the node");
         return None;
     };
     Some((first.pod.clone(), evict_candidate(ctx, pods, first, met)))

@@ -60,6 +60,12 @@ impl Pressures {
         }
     }
 
+    /// Lets the conditions of the previous process last as if their thresholds had just been met.
+    pub(crate) fn resume(&self, short: impl IntoIterator<Item = Shared>, now: Duration) {
+        let mut last = self.last.lock();
+        short.into_iter().for_each(|shared| last.of(shared).met_at = Some(now));
+    }
+
     pub fn at(&self, now: Duration) -> Pressure {
         let last = *self.last.lock();
         let lasts = |it: Condition| it.is_met || it.met_at.is_some_and(|at| now.saturating_sub(at) < self.transition);

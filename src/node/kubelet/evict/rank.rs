@@ -14,6 +14,10 @@ use skiff_pod::spec::{Container, NodePod};
 use skiff_pod::totals;
 use skiff_pod::totals::whole;
 
+/// A pod that writes nothing but a short log has no more.
+const NEGLIGIBLE_BYTES: u64 = 1 << 20;
+const NEGLIGIBLE_INODES: u64 = 100;
+
 /// A running pod and its usage.
 pub struct Candidate<'a> {
     pub pod: &'a NodePod,
@@ -84,6 +88,22 @@ pub fn order<'a, 'b>(candidates: &'b [Candidate<'a>], shared: Shared) -> Vec<&'b
     let mut ranked: Vec<&Candidate> = candidates.iter().filter(|one| !is_critical(one.pod)).collect();
     ranked.sort_by_cached_key(|one| key(one.uses(shared), requested(one.pod, shared), one.pod.priority()));
     ranked
+}
+
+/// Skips the pods whose files are too few to matter while `missing` is missing. Volumes and other programs fill disks too.
+pub fn first_that_helps<'a, 'b>(
+    ranked: &[&'b Candidate<'a>],
+    shared: Shared,
+    missing: u64,
+) -> Option<&'b Candidate<'a>> {
+    let negligible = match shared {
+        Shared::Disk => NEGLIGIBLE_BYTES,
+        Shared::Inodes => NEGLIGIBLE_INODES,
+        Shared::Memory | Shared::Pids => return ranked.first().copied(),
+    };
+    let mut users = ranked.iter().copied().filter(|one| one.uses(shared) > negligible);
+    let all_suffice = users.clone().map(|one| one.uses(shared)).sum::<u64>() >= missing;
+    users.find(|one| all_suffice || one.uses(shared) >= missing / 10)
 }
 
 pub fn is_critical(pod: &NodePod) -> bool {

@@ -139,6 +139,10 @@ impl Observed {
         self.threshold.least.of(self.capacity)
     }
 
+    pub fn missing(&self) -> u64 {
+        self.least().saturating_sub(self.available)
+    }
+
     pub fn is_short(&self) -> bool {
         self.capacity > 0 && self.available < self.least()
     }

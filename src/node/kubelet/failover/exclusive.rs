@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::remains;
+use super::{Gate, remains};
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, ObjectView};
 use skiff_cri::paths::Paths;
@@ -28,6 +28,7 @@ pub struct Finder<'a> {
     pub paths: Paths,
     pub cache: &'a Cache,
     pub client: &'a Client,
+    pub gate: &'a Gate,
 }
 
 /// The result of one look.
@@ -67,6 +68,8 @@ impl Finder<'_> {
             let listed = self.cache.snapshot().object(&key).and_then(Lease::of).map(|lease| lease.pods);
             found = self.look(listed.unwrap_or_default(), &found).await;
             wanted.send_if_modified(|known| known.replace(found.pods.clone()) != *known);
+            let classified = found.storage.keys().filter(|uid| !found.pods.contains_key(*uid));
+            self.gate.set_unguarded(classified.cloned().collect());
 
             tokio::time::sleep(PAUSE).await;
             if !found.is_provisional {

@@ -74,7 +74,8 @@ impl Guard {
             if self.fence.pod_uids().is_empty() {
                 break;
             } else if !self.fence.has_expired(uptime()) {
-                self.watchdog.iter_mut().for_each(Watchdog::feed);
+                // The next order tries again, and its answer has the error.
+                let _ = self.feed();
                 self.logged.clear();
             } else if self.end_pods() {
                 break;
@@ -96,12 +97,24 @@ impl Guard {
         if order.renewal.is_late(uptime()) {
             return Err(io::Error::other("the machine has stalled for longer than the lease lasts"));
         }
-        if self.watchdog.is_none() {
-            self.watchdog = Some(Watchdog::start(order.device.as_deref())?);
+        // An order without pods ends the guard, which must also work without a watchdog.
+        let started = if self.watchdog.is_some() { Ok(()) } else { self.start_watchdog(order) };
+        if !order.renewal.pod_uids.is_empty() {
+            started.and_then(|()| self.feed())?;
         }
         self.paths.kubelet.clone_from(&order.kubelet_dir);
         self.fence.renew(&order.renewal);
         Ok(())
+    }
+
+    fn start_watchdog(&mut self, order: &Order) -> io::Result<()> {
+        self.watchdog = Some(Watchdog::start(order.device.as_deref())?);
+        Ok(())
+    }
+
+    fn feed(&mut self) -> io::Result<()> {
+        let fed = self.watchdog.iter_mut().try_for_each(Watchdog::feed);
+        fed.map_err(|error| io::Error::other(format!("cannot feed the watchdog: {error}")))
     }
 
     /// Returns whether the pods can write nothing any more. If a step hangs, the watchdog resets the machine.

@@ -108,10 +108,10 @@ impl Setup {
             })
         });
         let (sender, wanted) = watch::channel(None);
-        scope.supervise_with("exclusive pods", (self.clone(), sender), |(setup, sender)| {
+        scope.supervise_with("exclusive pods", (self.clone(), sender, gate.clone()), |(setup, sender, gate)| {
             let paths = setup.paths();
             let Setup { node, cache, client, .. } = setup;
-            Box::pin(Finder { node, paths, cache, client }.run(sender))
+            Box::pin(Finder { node, paths, cache, client, gate }.run(sender))
         });
         let keeper = LeaseKeeper {
             setup: self,
@@ -135,7 +135,9 @@ impl LeaseKeeper {
         let mut is_stopping = IS_STOPPING.subscribe();
         let mut failures = Failures::default();
         loop {
-            let next = match self.round().await {
+            let round = self.round().await;
+            self.gate.note_round(round.is_err() && !self.setup.client.is_offline());
+            let next = match round {
                 Ok(next) => {
                     failures = Failures::default();
                     next
@@ -156,6 +158,11 @@ impl LeaseKeeper {
     async fn round(&mut self) -> Result<Next, Status> {
         // Unlike other requests, this read would be sent although the link is known to be down.
         if self.setup.client.is_offline() && !self.may_guard_pods {
+            return Ok(Next::After(RENEW_INTERVAL));
+        }
+
+        // The guard ends the pods, and the leader, who sees that the node is not ready, starts them elsewhere.
+        if self.gate.is_unfit() && !*IS_STOPPING.borrow() {
             return Ok(Next::After(RENEW_INTERVAL));
         }
 

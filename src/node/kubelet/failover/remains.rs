@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::cgroups::freezer;
-use crate::cgroups::tree::{children, kill_all_in, pod_uid, processes_in};
+use crate::cgroups::tree::{children, kill_all_in, kill_processes, pod_uid, processes_in};
 use skiff_base::mounts;
 use skiff_cri::paths::Paths;
 use skiff_volumes::holds::{self, Backing, Hold, Progress};
@@ -18,7 +18,9 @@ const CGROUPS: &str = "/sys/fs/cgroup";
 const PASSIVE_FILE_SYSTEMS: [&str; 6] = ["ceph", "cifs", "nfs", "nfs4", "smb3", "tmpfs"];
 
 pub fn is_gone(paths: &Paths, uid: &str) -> bool {
-    processes_in(cgroups_of(&BTreeSet::from([uid.to_owned()]))).is_empty()
+    let uids = BTreeSet::from([uid.to_owned()]);
+    processes_in(cgroups_of(&uids)).is_empty()
+        && members_of(&uids).is_ok_and(|pids| pids.is_empty())
         && remote_volumes(paths, uid).is_ok_and(|volumes| volumes.is_empty())
 }
 
@@ -31,7 +33,28 @@ pub fn kill(uids: &BTreeSet<String>) -> bool {
         // A backup may have frozen the pod, and cgroup v1 then holds back the signal. A pod that stays frozen causes a reset.
         let _ = freezer::thaw(&[cgroup.join(freezer::V1_FILE)]);
     }
-    had_none
+
+    // A cgroup that was not found proves nothing: the hierarchy may be mounted elsewhere, or not at all.
+    let Ok(pids) = members_of(uids) else { return false };
+    let is_empty = pids.is_empty();
+    kill_processes(pids);
+    had_none && is_empty
+}
+
+/// The living processes that name the cgroup of such a pod as theirs.
+fn members_of(uids: &BTreeSet<String>) -> io::Result<BTreeSet<i32>> {
+    let mut pids = BTreeSet::new();
+    for entry in std::fs::read_dir("/proc")? {
+        let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        // It may have ended meanwhile.
+        let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+        let is_member =
+            read("cgroup").split(['/', '\n']).any(|name| pod_uid(name).is_some_and(|uid| uids.contains(&uid)));
+        if is_member && !read("status").contains("State:\tZ") {
+            pids.insert(pid);
+        }
+    }
+    Ok(pids)
 }
 
 /// Returns when the kernel has nothing more to write to the volumes of a killed pod. Fails if only a reset ensures that.

@@ -45,9 +45,9 @@ impl Watchdog {
         })
     }
 
-    pub fn feed(&mut self) {
-        // If this fails, the machine is reset, which is safe.
-        let _ = self.0.write_all(b".");
+    /// After a failure, nothing may be there to reset the machine, as behind a pipe whose reader has ended.
+    pub fn feed(&mut self) -> io::Result<()> {
+        self.0.write_all(b".")
     }
 
     pub fn stop(mut self) {
@@ -84,6 +84,11 @@ impl Watchdog {
         let has = |attribute: &str, value: &str| {
             fs::read_to_string(Path::new(CLASS).join(name).join(attribute)).is_ok_and(|text| text.trim() == value)
         };
+        if !Path::new(CLASS).join(name).join("nowayout").exists() {
+            return Err(io::Error::other(
+                "the kernel lacks CONFIG_WATCHDOG_SYSFS, so it does not show the device's options",
+            ));
+        }
         if !has("nowayout", "0") {
             return Err(io::Error::other("the kernel does not show it as a watchdog with nowayout=0"));
         }

@@ -3,6 +3,7 @@
 pub mod files;
 pub mod forward;
 pub mod history;
+mod paces;
 pub mod rotate;
 mod rotation_policy;
 pub(crate) mod search;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::history;
+use super::paces::{LogSize, Paces};
 pub use super::rotation_policy::Policy;
 use crate::context::ContextRef;
 use crate::pods::manager::Pods;
@@ -12,6 +13,11 @@ use skiff_base::beneath::Dir;
 use skiff_base::health::Fault;
 
 const PERIOD: Duration = Duration::from_secs(10);
+/// The pause for the fastest writer.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// Nothing is known of the pace of a new container, so its log is looked at after this time.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const NAMES_AHEAD_MAX: u64 = 3_600;
 
 static NOT_ROTATED: Fault = Fault::warning(
     "LogsNotRotated",
@@ -23,12 +29,20 @@ static NOT_ROTATED: Fault = Fault::warning(
 /// Runs log rotation.
 pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
     let Policy { bytes_max, files_max } = ctx.config.settings.log_rotation;
+    let mut paces = Paces::default();
+    let mut pause = PERIOD;
     loop {
-        tokio::time::sleep(PERIOD).await;
+        let has_started = tokio::time::timeout(pause, ctx.container_started.notified()).await.is_ok();
+        if has_started {
+            tokio::time::sleep(FIRST_PAUSE.min(pause)).await;
+        }
+        let mut sizes = Vec::new();
         for (pod, seen) in pods.all() {
             for instance in seen.running() {
                 let path = Path::new(&instance.log_path);
-                match need_of(path, bytes_max) {
+                let (need, bytes) = need_of(path, bytes_max);
+                sizes.push(LogSize { container: instance.id.clone(), bytes, is_rotated: need == Need::Rotation });
+                match need {
                     Need::Nothing => continue,
                     Need::Rotation => (),
                     Need::Reopening => {
@@ -41,7 +55,7 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
                 }
 
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
-                let aside = set_aside_name(&name, ctx.now());
+                let aside = free_name(path, &name, ctx.now());
                 let moved = |from: &str, to: &str| {
                     let dir = skiff_cri::logs::dir_of(path)?;
                     fs::rename(dir.at(from)?, dir.at(to)?).map(|()| dir)
@@ -66,6 +80,11 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
                 }
             }
         }
+        pause = paces.next_pause(sizes, bytes_max, ctx.clock.elapsed()).max(PAUSE_MIN);
+        // The worker may not have seen the container run yet.
+        if has_started {
+            pause = pause.min(2 * FIRST_PAUSE);
+        }
     }
 }
 
@@ -78,12 +97,21 @@ enum Need {
     Reopening,
 }
 
-fn need_of(path: &Path, bytes_max: u64) -> Need {
+/// Also returns the size of the log.
+fn need_of(path: &Path, bytes_max: u64) -> (Need, u64) {
     match skiff_cri::logs::open(path).and_then(|log| log.metadata()) {
-        Ok(meta) if meta.len() > bytes_max => Need::Rotation,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Need::Reopening,
-        _ => Need::Nothing,
+        Ok(meta) => (if meta.len() > bytes_max { Need::Rotation } else { Need::Nothing }, meta.len()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => (Need::Reopening, 0),
+        Err(_) => (Need::Nothing, 0),
     }
+}
+
+/// A fast writer is rotated several times a second. Its names then run ahead of the clock, which keeps their order.
+fn free_name(path: &Path, name: &str, now: skiff_object::Timestamp) -> String {
+    let newest =
+        skiff_cri::logs::dir_of(path).ok().and_then(|dir| superfluous(&dir, name, 1).pop()).unwrap_or_default();
+    let mut names = (0..NAMES_AHEAD_MAX).map(|secs| set_aside_name(name, now + Duration::from_secs(secs)));
+    names.find(|later| *later > newest).unwrap_or_else(|| set_aside_name(name, now))
 }
 
 /// Name of a rotated log, such as `0.log.20260102-030405`.
@@ -123,9 +151,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("0.log");
         fs::write(&log, "four").unwrap();
-        assert_eq!((need_of(&log, 4), need_of(&log, 3)), (Need::Nothing, Need::Rotation));
+        assert_eq!((need_of(&log, 4).0, need_of(&log, 3).0), (Need::Nothing, Need::Rotation));
 
         fs::rename(&log, dir.path().join("0.log.20260101-000000")).unwrap();
-        assert_eq!(need_of(&log, 4), Need::Reopening);
+        assert_eq!(need_of(&log, 4).0, Need::Reopening);
     }
 }

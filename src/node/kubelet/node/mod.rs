@@ -27,7 +27,9 @@ use self::readiness::{ReadinessTracker, RuntimeState};
 use self::status::{Pressure, Readiness};
 use super::config::Config;
 use super::devices;
+use super::disks::failures::DiskFailure;
 use super::evict::pressure::Pressures;
+use super::failover::Gate;
 use super::pods::make::names;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
@@ -38,6 +40,8 @@ use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::view::Reference;
 use skiff_object::{Options, Reason, Revision, Status, Timestamp, Tree, TreePath};
+use skiff_runtime::images::folder::IMPORTED;
+use skiff_runtime::images::records::PullRecords;
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Poll interval while the node is not ready.
@@ -50,6 +54,7 @@ const IMAGES_PERIOD: Duration = Duration::from_secs(60);
 
 /// The reason of the problem while the Node is deleted.
 const DELETED: &str = "NodeDeleted";
+const LEASE_LOST: &str = "the node cannot renew its lease of fail-over, and has ended the pods of that lease";
 
 /// A restore continues a billion revisions above its snapshot, which no cluster writes between two looks of a node.
 const RESTORE_JUMP_MIN: u64 = 500_000_000;
@@ -71,6 +76,8 @@ pub struct Node {
     pub runtime: RuntimeSlot,
     pub network: NetworkFailure,
     pub obstacle: Obstacle,
+    pub(crate) disk_failure: DiskFailure,
+    pub(crate) gate: Gate,
     pub pressures: Arc<Pressures>,
     pub devices: devices::Inventory,
     /// A server has accepted this process's status. A Node that is deleted after that stays so.
@@ -114,18 +121,27 @@ impl Node {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         self.note("Starting", "Starting kubelet.");
-        let was_ready = self.was_ready().await;
+        let was_ready = self.resume_conditions().await;
         let mut tracker = ReadinessTracker::new(was_ready, self.clock.elapsed());
         let mut ready_file = self.config.ready_file.clone();
         let mut obstacle = self.obstacle.subscribe();
+        let mut disk_failure = self.disk_failure.clone();
         let mut devices = self.devices.subscribe();
         let mut problems = self.config.problems.subscribe();
         let mut node_ips = self.config.node_ips.clone();
         let mut tracked = StatusState { was_ready: was_ready.then_some(true), missed, ..StatusState::default() };
         loop {
-            let (state, pressure) = self.observe(&mut tracked).await;
-            let of_runtime = tracker.update(state, self.clock.elapsed());
-            let Some(readiness) = obstacle.borrow_and_update().clone().map(Err).or(of_runtime) else {
+            let of_runtime = tokio::select! {
+                biased;
+                // The runtime may hang with the disk.
+                Ok(_) = disk_failure.wait_for(Option::is_some) => None,
+                state = self.observe(&mut tracked) => tracker.update(state, self.clock.elapsed()),
+            };
+            let pressure = self.pressures.at(self.clock.elapsed());
+            let own_reason = obstacle.borrow_and_update().clone().or(disk_failure.borrow_and_update().clone());
+            let own_reason = own_reason.or_else(|| self.gate.has_lost_lease().then(|| LEASE_LOST.into()));
+            let has_own_reason = own_reason.is_some();
+            let Some(readiness) = own_reason.map(Err).or(of_runtime) else {
                 tokio::time::sleep(UNREADY_LOOK_PERIOD).await;
                 continue;
             };
@@ -139,11 +155,13 @@ impl Node {
                 let reason = if is_ready { "NodeReady" } else { "NodeNotReady" };
                 self.note(reason, &format!("Node {} status is now: {reason}", self.config.node_name));
             }
-            let period = if is_ready || obstacle.borrow().is_some() { LOOK_PERIOD } else { UNREADY_LOOK_PERIOD };
+            let period = if is_ready || has_own_reason { LOOK_PERIOD } else { UNREADY_LOOK_PERIOD };
             tokio::select! {
                 () = tokio::time::sleep(period) => (),
                 Ok(()) = obstacle.changed() => (),
+                Ok(()) = disk_failure.changed() => (),
                 Ok(()) = problems.changed() => (),
+                () = IMPORTED.notified() => tracked.images_at = None,
                 // A plugin may report all the time.
                 Ok(()) = devices.changed() => tokio::time::sleep(UNREADY_LOOK_PERIOD).await,
                 // Clients that look for the node should find it immediately.
@@ -152,14 +170,15 @@ impl Node {
         }
     }
 
-    /// Whether the API server still has the node as Ready.
-    async fn was_ready(&self) -> bool {
+    /// Continues the conditions that the previous process has reported since the boot. Returns whether the node is Ready.
+    async fn resume_conditions(&self) -> bool {
         let found = self.client.find(&NODE, "", &self.config.node_name).await.ok().flatten();
-        found.is_some_and(|node| {
-            node.tree()
-                .at("status")
-                .is_some_and(|status| readiness::was_ready(status, &skiff_base::platform::boot_id()))
-        })
+        let Some(status) = found.and_then(|node| node.tree().unset("status")) else { return false };
+        let boot_id = skiff_base::platform::boot_id();
+
+        // Otherwise the node would lose its taint, and get pods, before it has measured anything.
+        self.pressures.resume(readiness::pressures(&status, &boot_id), self.clock.elapsed());
+        readiness::was_ready(&status, &boot_id)
     }
 
     fn note(&self, reason: &str, message: &str) {
@@ -213,9 +232,8 @@ impl Node {
         Ok(())
     }
 
-    async fn observe(&self, tracked: &mut StatusState) -> (RuntimeState, Pressure) {
-        let pressure = self.pressures.at(self.clock.elapsed());
-        let down = |why: String| (RuntimeState::Unreachable(format!("container runtime is down{why}")), pressure);
+    async fn observe(&self, tracked: &mut StatusState) -> RuntimeState {
+        let down = |why: String| RuntimeState::Unreachable(format!("container runtime is down{why}"));
         let Some(cri) = self.runtime.get() else { return down(String::new()) };
         let answer = match tokio::time::timeout(LOOK_PERIOD, cri.status(false)).await {
             Ok(Ok(answer)) => answer,
@@ -231,8 +249,13 @@ impl Node {
         tracked.has_strict_groups =
             answer.features.as_ref().is_some_and(|features| features.supplemental_groups_policy);
         let is_due = tracked.images_at.is_none_or(|at| self.clock.elapsed() - at >= IMAGES_PERIOD);
-        if is_due && let Ok(Ok(images)) = tokio::time::timeout(LOOK_PERIOD, cri.images()).await {
-            tracked.images = images;
+        if is_due && let Ok(Ok(mut images)) = tokio::time::timeout(LOOK_PERIOD, cri.images()).await {
+            let records = PullRecords::new(&self.config.paths().kubelet);
+            tracked.images = Scope::blocking(move || {
+                records.hide_unpulled_digests(&mut images);
+                images
+            })
+            .await;
             tracked.images_at = Some(self.clock.elapsed());
         }
 
@@ -244,15 +267,14 @@ impl Node {
         }
         if tracked.listing.is_stuck(self.clock.elapsed()) {
             let why = "container runtime does not list its containers; see its log, or restart it";
-            return (RuntimeState::NotReady(why.into()), pressure);
+            return RuntimeState::NotReady(why.into());
         }
 
         // The runtime only checks for a CNI configuration, which may be left from an earlier start.
-        let state = match &*self.network.borrow() {
+        match &*self.network.borrow() {
             Some(why) => RuntimeState::NotReady(format!("pod network is not ready: {why}")),
             None => runtime_state(&answer),
-        };
-        (state, pressure)
+        }
     }
 
     async fn write(&self, tracked: &mut StatusState, readiness: &Readiness, pressure: Pressure) -> Result<(), Status> {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::status::Readiness;
+use crate::evict::signals::Shared;
 use skiff_object::{Tree, TreePath};
 
 /// Time for the runtime to become ready after a start of the kubelet.
@@ -47,6 +48,14 @@ impl ReadinessTracker {
             (RuntimeState::NotReady(why) | RuntimeState::Unreachable(why), _) => Some(Err(why)),
         }
     }
+}
+
+/// The resources that the node is short of, if the machine was not rebooted since.
+pub fn pressures(status: &Tree, boot_id: &str) -> Vec<Shared> {
+    let all = [("MemoryPressure", Shared::Memory), ("DiskPressure", Shared::Disk), ("PIDPressure", Shared::Pids)];
+    let conditions = if status.text("nodeInfo.bootID") == boot_id { status.items("conditions") } else { &[] };
+    let has = |kind: &str| conditions.iter().any(|one| one.text("type") == kind && one.text("status") == "True");
+    all.into_iter().filter_map(|(kind, shared)| has(kind).then_some(shared)).collect()
 }
 
 /// Whether the node is Ready, and the machine was not rebooted since.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use k8s_cri::v1::{ContainerState, ContainerStatus};
+
 use crate::context::Context;
 use crate::metrics::HOOKS_WITHOUT_TLS;
 use crate::probes::http::Request;
@@ -10,6 +12,7 @@ use skiff_pod::spec::container::Handler;
 use skiff_pod::spec::{Container, NodePod};
 
 const USER_AGENT: &str = concat!("kube-lifecycle/1.", skiff_base::kubernetes_minor!());
+const EXIT_POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs a hook with a timeout. `Err` is the message for events and statuses.
 pub async fn run(
@@ -54,9 +57,23 @@ pub async fn run(
         ctx.record_event(pod, Some(&container.name), true, "UnsupportedHook", message);
     }
     if let Some(sleep) = &hook.sleep {
-        tokio::time::sleep(Duration::from_secs(sleep.seconds).min(limit)).await;
+        // The hook has then succeeded, whether its time is up or its container has ended.
+        let _ =
+            tokio::time::timeout(Duration::from_secs(sleep.seconds).min(limit), until_ended(ctx, container_id)).await;
     }
     Ok(())
+}
+
+async fn until_ended(ctx: &Context, container_id: &str) {
+    // A runtime that does not answer shortens no hook.
+    let is_running =
+        |found: Option<ContainerStatus>| found.is_some_and(|it| it.state() != ContainerState::ContainerExited);
+    loop {
+        tokio::time::sleep(EXIT_POLL_PERIOD).await;
+        if !ctx.cri.container(container_id).await.map_or(true, is_running) {
+            return;
+        }
+    }
 }
 
 /// As upstream: retry over HTTP if an HTTPS hook reaches a server without TLS.

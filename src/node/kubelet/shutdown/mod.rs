@@ -25,10 +25,8 @@ use crate::pods::seen::Seen;
 use crate::pods::{kill, runtime};
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
+use skiff_object::view::SHUTTING_DOWN;
 use skiff_pod::spec::{NodePod, RestartPolicy};
-
-/// Upstream's message in the node's condition.
-const SHUTTING_DOWN: &str = "node is shutting down";
 
 pub struct Shutdown {
     periods: Periods,

@@ -113,3 +113,16 @@ fn a_directory_follows_a_link_that_root_has_renamed() {
     assert_eq!([content("pvc-2_a_new"), content("replaced")], ["pvc-1_a_old", "pvc-2_a_new"]);
     assert!(is_link(&disk.at("pvc-2_a_new")) && !disk.at("pvc-1_a_old").exists());
 }
+
+#[test]
+fn a_directory_whose_link_was_removed_outlasts_a_link_that_takes_its_name() {
+    let disk = Disk::with(&["photos", "pvc-1_a_old", "pvc-2_a_new"]);
+    disk.sweep("pvc-");
+    fs::rename(disk.at("pvc-1_a_old"), disk.at("pvc-2_a_new")).unwrap();
+
+    disk.sweep("pvc-");
+    let content = |dir: PathBuf| fs::read_to_string(dir.join("file")).unwrap();
+    let mut entries = fs::read_dir(disk.at("")).unwrap().map(|entry| entry.unwrap().path());
+    let aside = entries.find(|path| path.to_string_lossy().contains(".replaced-")).unwrap();
+    assert_eq!([content(disk.at("pvc-2_a_new")), content(aside)], ["pvc-1_a_old", "pvc-2_a_new"]);
+}

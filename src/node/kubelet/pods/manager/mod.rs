@@ -29,6 +29,7 @@ use crate::cgroups::amounts::cpu_shares;
 use crate::context::ContextRef;
 use crate::devices::cpus;
 use crate::evict::rank::is_critical;
+use crate::failover::gate;
 use crate::images::Images;
 use crate::static_pods::{self, Manifest, mirror};
 use skiff_base::error::ErrorChain;
@@ -53,6 +54,8 @@ pub struct Pods {
     images: Arc<Images>,
     scope: Scope,
     workers: Mutex<HashMap<String, WorkerEntry>>,
+    /// Pods that run, and are about to get their workers. Admission and resizes have to count them.
+    unloaded: Mutex<Vec<Arc<NodePod>>>,
     /// Notified when pods of this node have changed.
     changed: Notify,
     /// Notified when [`Self::residents`] may have changed.
@@ -101,6 +104,7 @@ impl Pods {
             ctx,
             scope: scope.child("pods"),
             workers: Mutex::default(),
+            unloaded: Mutex::default(),
             changed: Notify::new(),
             residents_changed: Notify::new(),
             eviction_ordered: Notify::new(),
@@ -243,6 +247,7 @@ impl Pods {
     async fn apply(self: &Arc<Self>, mut changes: Vec<(Key, Change)>) {
         // Pods that are gone make room. Then older pods are admitted first.
         changes.sort_by_key(|(_, change)| (change.after.is_some(), created(change.latest())));
+        *self.unloaded.lock() = self.started_without_worker(&changes);
         for (key, change) in &changes {
             match key.resource() {
                 "pods" => {
@@ -251,9 +256,22 @@ impl Pods {
                 _ => self.source_changed(key),
             }
         }
+        self.unloaded.lock().clear();
         self.allocate_deferred();
         self.changed.notify_one();
         self.residents_changed.notify_one();
+    }
+
+    /// What the pods hold that an earlier process has started.
+    fn started_without_worker(&self, changes: &[(Key, Change)]) -> Vec<Arc<NodePod>> {
+        let pods =
+            changes.iter().filter(|(key, _)| POD.is(key.resource())).filter_map(|(_, change)| change.after.as_ref());
+        let own = pods.filter(|pod| pod.node_name() == Some(&self.ctx.config.node_name) && !mirror::is_mirror(pod));
+        let unknown = own.filter(|pod| !self.lock().contains_key(pod.meta().uid()));
+        // `own_pod` reports one that cannot be parsed.
+        let parsed = unknown.filter_map(|pod| NodePod::parse(&pod.bytes()).ok());
+        let started = parsed.filter(|pod| pod.start_time().is_some() && !pod.is_terminal());
+        started.map(|pod| Arc::new(allocate::held_by_status(&pod))).collect()
     }
 
     /// The pods of the API that have no worker, as if they were new.
@@ -287,7 +305,9 @@ impl Pods {
     pub(crate) fn active(&self) -> Vec<Arc<NodePod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
-        updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect()
+        let mut active = Vec::from_iter(updates.filter(PodUpdate::takes_room).map(|update| update.pod));
+        active.extend(self.unloaded.lock().iter().filter(|pod| !workers.contains_key(pod.uid())).cloned());
+        active
     }
 
     fn burstable_cpu_millis(&self) -> i64 {
@@ -365,13 +385,14 @@ impl Pods {
             return;
         }
 
-        let others: Vec<Arc<NodePod>> = workers
+        let mut others: Vec<Arc<NodePod>> = workers
             .iter()
             .filter(|(other, _)| *other != uid)
             .map(|(_, other)| other.handle.updates.borrow().clone())
             .filter(|update| update.takes_room())
             .map(|update| update.pod)
             .collect();
+        others.extend(self.unloaded.lock().iter().filter(|pod| !workers.contains_key(pod.uid())).cloned());
         let others: Vec<&NodePod> = others.iter().map(AsRef::as_ref).collect();
         let is_pinned = self.ctx.cpus.is_some() && (cpus::pins(&before.pod) || cpus::pins(&worker.desired));
         let (pod, pending) =
@@ -426,6 +447,10 @@ impl Pods {
     /// A pod that has to be skipped only loses its worker. While the API has it, nothing removes its containers or volumes.
     async fn run_worker(&self, worker: &mut Worker, key: &Key, uid: &str) {
         let object = || self.ctx.cache.snapshot().object(key).filter(|pod| pod.meta().uid() == uid).cloned();
+        let pod = self.lock().get(uid).map(|worker| worker.desired.clone());
+        if let Some(pod) = pod.filter(|_| object().is_some()) {
+            Box::pin(gate::until_classified(&self.ctx, &pod)).await;
+        }
         let has_finished = quarantine::guard(COMPONENT, object, pin!(worker.run())).await.is_some();
         if self.lock().remove(uid).is_some_and(|worker| worker.desired.is_static) {
             self.static_pod_ended.notify_one();

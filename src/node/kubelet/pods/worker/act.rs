@@ -107,7 +107,7 @@ impl Executor {
         if let Some(set_up) = gate::while_open(&ctx, pod, Box::pin(self.set_up_volumes(pod, seen))).await {
             return Outcome::SetUp(set_up);
         }
-        tokio::time::sleep(CONFIRM_RETRY).await;
+        gate::until_open(&ctx, pod, CONFIRM_RETRY).await;
         Outcome::Interrupted
     }
 
@@ -144,7 +144,10 @@ impl Executor {
                 ctx.counts.add(&STARTED_CONTAINERS, &[role.counted_as()]);
                 let started =
                     start::container(ctx, &self.images, calls, pod, container, *role, *attempt, seen, mounted);
-                let Err(failure) = started.await else { return Outcome::Done };
+                let Err(failure) = started.await else {
+                    ctx.container_started.notify_one();
+                    return Outcome::Done;
+                };
                 if failure.waiting.reason == pace::REASON {
                     return self.wait_for_memory(pod);
                 }
