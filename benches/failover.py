@@ -1,7 +1,7 @@
 """The clients and the table of failover.sh, and the table of failover_cost.sh.
 
 measure DIR NAME=HOST:PORT...   sends requests until 100 s after DIR/fault has appeared, and prints "NAME SECONDS" for each.
-                                A name without an address stands for the alert in DIR/received.
+                                A name without an address stands for the alert in DIR/received. "writes" creates ConfigMaps.
 sum-up                          reads such lines after "SETTING VICTIM FAULT RUN", and prints the median and the worst for each case.
 compare                         reads the samples of failover_cost.sh, and prints the figures with the features off and on.
 """
@@ -18,25 +18,32 @@ from pathlib import Path
 WINDOW_SECS = 100
 PAUSE_SECS = 0.2
 SLOW_SECS = 1
+READ = b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n"
+CONFIG_MAP = b'{"metadata":{"generateName":"probe-"}}'
+WRITE = (
+    b"POST /api/v1/namespaces/default/configmaps HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n"
+    b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s" % (len(CONFIG_MAP), CONFIG_MAP)
+)
+ALERTS = ["MachineDown", "DiskFailed", "StoreReadOnly"]
 
 
-async def succeeds(address: str) -> bool:
+async def succeeds(name: str, address: str) -> bool:
     host, port = address.split(":")
     reader, writer = await asyncio.open_connection(host, port)
     try:
-        writer.write(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n")
-        return b" 200 " in await reader.readline()
+        writer.write(WRITE if name == "writes" else READ)
+        return b" 20" in await reader.readline()
     finally:
         writer.close()
 
 
-async def disturbance(directory: Path, address: str) -> float:
+async def disturbance(directory: Path, name: str, address: str) -> float:
     """Returns the start of this request if it is disturbed, and otherwise 0."""
     began = time.time()
     if not address:
-        return 0 if "MachineDown" in (directory / "received").read_text() else began
+        return 0 if any(reason in (directory / "received").read_text() for reason in ALERTS) else began
     try:
-        return 0 if await asyncio.wait_for(succeeds(address), SLOW_SECS) else began
+        return 0 if await asyncio.wait_for(succeeds(name, address), SLOW_SECS) else began
     except OSError:
         return began
 
@@ -45,7 +52,7 @@ async def follow(directory: Path, name: str, address: str) -> None:
     fault = directory / "fault"
     requests = []
     while not fault.exists() or time.time() < fault.stat().st_mtime + WINDOW_SECS:
-        requests.append(asyncio.create_task(disturbance(directory, address)))
+        requests.append(asyncio.create_task(disturbance(directory, name, address)))
         await asyncio.sleep(PAUSE_SECS)
 
     secs = max(0, max(await asyncio.gather(*requests)) - fault.stat().st_mtime)

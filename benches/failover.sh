@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# failover.sh BINARY [RUNS] - for how many seconds requests are disturbed when a machine dies, as the median and the worst of 10 runs.
+# failover.sh BINARY [RUNS] - for how many seconds requests are disturbed when a machine or its disk fails, as the median and the worst of 10 runs.
 #
 # Each run has a lab of its own, and takes about two minutes. These variables choose the cases:
 #   SETTINGS   default failover
 #   VICTIMS    leader server agent beside-witness (the leader of two servers with a witness)
-#   FAULTS     power cable
+#   FAULTS     power cable hung (the store's disk, or an agent's) read-only (the whole disk) shutdown
 # JOBS is the number of labs that run at once (1). Each lab adds load, which may lengthen the times of the others.
 # RESULTS names the file that gets the figures of each run. Runs that the file already has are skipped, so the command can be resumed.
 # A request is disturbed if it fails or takes over a second. The figure is the time from the fault to the start of the last such request.
@@ -38,7 +38,7 @@ if [ "${1:-}" != --run ]; then
   for run in $(seq "${2:-10}"); do
     for setting in ${SETTINGS:-default failover}; do
       for victim in ${VICTIMS:-leader server agent beside-witness}; do
-        for fault in ${FAULTS:-power cable}; do echo "$setting $victim $fault $run"; done
+        for fault in ${FAULTS:-power cable hung read-only shutdown}; do echo "$setting $victim $fault $run"; done
       done
     done
   done | xargs -r -L 1 -P "${JOBS:-1}" bash -c 'one "$@"' "$0" "$results"
@@ -52,6 +52,7 @@ fi
 {
   . "$CHECKS/lib.sh"
   . "$CHECKS/failover/site.bash"
+  . "$CHECKS/faults/disks.bash"
   . "$CHECKS/health/receiver.bash"
   flags=(--servicelb-pool 198.18.0.200 --alert-url "$RECEIVER/hook")
   [ "$2" = default ] || flags+=(--failover)
@@ -60,6 +61,9 @@ fi
   beside-witness) roles='server server witness' nodes=2 ;;
   *) roles='server server server' nodes=3 ;;
   esac
+  # Any host may turn out to be the victim.
+  disk_of() { if [ "$4" = hung ] && [ $5 != 4 ]; then echo $D/$5/server; else echo $D/$5; fi; }
+  if [[ $4 = hung || $4 = read-only ]]; then for host in 1 2 3 4; do own_disk "$(disk_of "$@" $host)"; done; fi
   machines "$roles" "${flags[@]}"
   case $3 in agent) lost=4 ;; server) lost=$(($(leader) % 3 + 1)) ;; *) lost=$(leader) ;; esac
   admin_host=$((lost == 1 ? 2 : 1))
@@ -75,7 +79,16 @@ fi
   pause=$((3 + RANDOM % 10)).$((RANDOM % 10))
   on $admin_host python3 "$(dirname "$0")/failover.py" measure $D "${inside[@]}" & first=$!
   on 0 python3 "$(dirname "$0")/failover.py" measure $D LoadBalancer=198.18.0.200:8080 Ingress=198.18.0.$admin_host:80 alert= & second=$!
+  background $admin_host "${KUBECTL:-kubectl}" --cache-dir $D/cache --kubeconfig $D/kc$admin_host proxy --port 8001
+  within 30 on $admin_host curl -sf 127.0.0.1:8001/version || broken "no proxy for the API"
+  on $admin_host python3 "$(dirname "$0")/failover.py" measure $D writes=127.0.0.1:8001 & third=$!
   sleep $pause; touch $D/fault
-  if [ "$4" = power ]; then pull_plug $lost; else cable $lost down; fi
-  wait $first && wait $second && right ''
+  case $4 in
+  power) pull_plug $lost ;;
+  cable) cable $lost down ;;
+  hung) hang_disk "$(disk_of "$@" $lost)" ;;
+  read-only) mount -o remount,abort $D/$lost ;;
+  shutdown) shut_down $lost ;;
+  esac
+  wait $first && wait $second && wait $third && right ''
 }

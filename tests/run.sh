@@ -148,7 +148,7 @@ checks() {
   if [[ $chosen = *dashboard* ]]; then must install_packages chromium; fi
   if [[ $chosen = *acme* ]]; then must install_packages "${acme_packages[@]}"; fi
   if [[ $chosen = *health* ]]; then must install_packages prometheus-alertmanager; fi
-  if [[ $chosen = *copies* || $chosen = *backups* ]]; then must install_packages "${copies_packages[@]}"; fi
+  if [[ $chosen = *copies* || $chosen = *backups* || $chosen = *faults* ]]; then must install_packages "${copies_packages[@]}"; fi
   if [[ $chosen = *copies* ]]; then must install_from_conda helm kubernetes-helm; fi
   if [[ $chosen = *homelab* || $chosen = *guards* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
   count_checks run_checks "$@"

@@ -20,6 +20,7 @@ class Disk:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.image = path.with_suffix(".ext4")
+        self.is_frozen = False
         path.mkdir()
         run("mkfs.ext4", "-qm0", "-E", "lazy_itable_init=0", "-J", "size=16", self.image, "2G")
         run("mount", "-o", "loop", self.image, path)
@@ -28,6 +29,7 @@ class Disk:
         """The writers must be stopped, but not yet dead: the end of their mounts would sync the disk."""
         before = self.files() if unsynced is Unsynced.ZEROED else {}
         copy = self.copy_image()
+        self.thaw()
         run("umount", "--lazy", self.path)
         copy.rename(self.image)
         run("mount", "-o", "loop", self.image, self.path)
@@ -50,6 +52,20 @@ class Disk:
             run("cp", "--sparse=always", self.image, copy)
             if writes == read(counters).split()[4:9]:
                 return copy
+
+    def abort(self) -> None:
+        """As after an error of the device. Only the next power cut makes it writable."""
+        run("mount", "-o", "remount,abort", self.path)
+
+    def freeze(self) -> None:
+        run("fsfreeze", "--freeze", self.path)
+        self.is_frozen = True
+
+    def thaw(self) -> None:
+        """A process that waits for a frozen file system cannot be killed."""
+        if self.is_frozen:
+            self.is_frozen = False
+            run("fsfreeze", "--unfreeze", self.path)
 
     def fill(self) -> None:
         assert self.path.is_mount()

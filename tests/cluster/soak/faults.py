@@ -6,12 +6,12 @@ import random
 import shutil
 import signal
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from api import APPS, Json, has
 from cluster import FAILOVER_VOTES, Cluster, Topology
-from disk import Unsynced
+from disk import Disk, Unsynced
 from failover import Failover, lease_of
 from host import GUARD, Host
 from outages import Kind, Outage
@@ -23,7 +23,7 @@ OVERLAPPING = ["kill", "kill_part", "freeze", "power", "blackout", "partition", 
 # These begin in a healthy cluster, and end after the other faults of their round.
 PROCEDURES = ["restore", "rejoin", "drain", "new_address", "clock"]
 # These take away a node that runs an exclusive pod.
-OF_FAILOVER = ["dead_node", "cut_off", "hang", "hang_with_guard"]
+OF_FAILOVER = ["dead_node", "cut_off", "hang", "hang_with_guard", "read_only_disk", "hung_disk"]
 # These outlast a node's grace period, and have their round to themselves: another fault would excuse failed requests.
 SOLITARY = ["dead_server", "lost_quorum", "lost_uplink", "mistake", *OF_FAILOVER]
 ALL = OVERLAPPING + PROCEDURES + SOLITARY
@@ -283,6 +283,35 @@ class Faults:
         # Its pod may have just left, and its guard with it.
         if guards and not within(60, lambda: not node.machine):
             self.cluster.violation(f"the watchdog does not reset {node.name}")
+        self.failover.hung_hosts.remove(node)
+        node.power_off(Unsynced.CUT)
+        node.power_on()
+        node.start()
+
+    def read_only_disk(self, host: Host) -> Iterator[str]:
+        return self.bad_disk(host, Disk.abort, "turn the disk of {} read-only")
+
+    def hung_disk(self, host: Host) -> Iterator[str]:
+        return self.bad_disk(host, Disk.freeze, "let the disk of {} hang")
+
+    def bad_disk(self, host: Host, spoil: Callable[[Disk], None], what: str) -> Iterator[str]:
+        """It may cost as much as a pulled plug, and no more: the other servers take writes, and the pods move."""
+        assert self.failover
+        with self.losing(host) as node:
+            # A pod that waits for the disk cannot be killed.
+            self.failover.hung_hosts.add(node)
+            node.begin_outage(Kind.DOWN)
+            node.begin_outage(Kind.PODS)
+            spoil(node.disk)
+            yield what.format(node.name)
+
+            other = next(server for server in self.cluster.servers if server is not node)
+            patch = {"metadata": {"annotations": {"soak/written": str(time.time())}}}
+            try:
+                self.cluster.api.call("PATCH", "/api/v1/namespaces/default", patch, other)
+            except FAILURES as error:
+                self.cluster.violation(f"{other.name} takes no write beside the bad disk of {node.name}", error)
+
         self.failover.hung_hosts.remove(node)
         node.power_off(Unsynced.CUT)
         node.power_on()

@@ -203,6 +203,7 @@ class Host:
     def destroy(self) -> None:
         if not self.machine:
             return
+        self.disk.thaw()
         self.unreaped_cpu_seconds += cpu_seconds(self.processes())
         send(signal.SIGKILL, [self.init])
         # runc freezes a container for a moment, and cgroup v1 then holds back even SIGKILL.
