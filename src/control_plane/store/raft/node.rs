@@ -343,6 +343,11 @@ impl Node {
         self.writing.is_some()
     }
 
+    /// A busy machine skips ticks, and its disk hangs meanwhile too.
+    pub(crate) fn age_write(&mut self, ticks: usize) {
+        self.writing.iter_mut().for_each(|write| write.ticks += ticks);
+    }
+
     pub(crate) fn is_disk_hung(&self) -> bool {
         self.writing.as_ref().is_some_and(|write| write.ticks > WRITE_TICKS_MAX)
     }

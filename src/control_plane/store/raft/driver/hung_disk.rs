@@ -2,9 +2,17 @@
 
 use super::Driver;
 use crate::Health;
+use crate::raft::node::TICK;
+
+/// A longer gap is a pause of the process, after which the write gets its chance.
+const SKIPPED_TICKS_MAX: usize = 20;
 
 impl Driver {
     pub(super) fn notice_hung_disk(&mut self) {
+        let now = self.clock.elapsed();
+        let gap = now.saturating_sub(std::mem::replace(&mut self.ticked_at, now));
+        let skipped = (gap.div_duration_f64(TICK).round() as usize).saturating_sub(1);
+        self.node.age_write(skipped.min(SKIPPED_TICKS_MAX));
         if self.failed || !self.node.is_disk_hung() {
             return;
         }

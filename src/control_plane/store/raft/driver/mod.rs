@@ -119,6 +119,7 @@ pub(crate) struct Driver {
     /// When each other member was last heard from.
     heard: BTreeMap<u64, Duration>,
     ticks: u64,
+    ticked_at: Duration,
     /// The operator's setting, for a node that replaces the present one. Zero is the default.
     election_timeout: Duration,
     /// The log index and revision up to which volatile writes were sent to the others.
@@ -189,6 +190,7 @@ impl Driver {
             changes: VecDeque::new(),
             heard: BTreeMap::new(),
             ticks: 0,
+            ticked_at: Duration::ZERO,
             election_timeout: Duration::ZERO,
             passed: (0, Revision::ZERO),
             leading: None,
