@@ -14,6 +14,8 @@ const DEFAULT_TOLERATION_SECS: i64 = 300;
 /// The taint comes 40 s after the last heartbeat.
 const UNREACHABLE_WAIT: Duration = Duration::from_secs(20);
 const NOT_READY_WAIT: Duration = Duration::from_secs(45);
+/// When a whole site starts, its first machine must not take the pods of those that boot more slowly.
+const BOOT_LEAD_MAX: Duration = Duration::from_secs(180);
 /// The volumes whose content the next pod gets too, or would lose after any wait.
 const DISPOSABLE_VOLUMES: [&str; 6] = ["configMap", "downwardAPI", "emptyDir", "image", "projected", "secret"];
 
@@ -56,9 +58,14 @@ pub fn can_move(snap: &Snapshot, pod: &ObjectView<Pod>) -> bool {
     let mut places = nodes.iter().filter(|other| mobility::could_move_to(pod, other));
     let own = nodes.iter().find(|node| node.name() == pod.spec.node_name);
     let images = own.map(|node| unpulled_images(pod, node)).unwrap_or_default();
+    let changed_at = |node: &Node| node.condition("Ready").and_then(|ready| ready.last_transition_time);
+    let failed_at = own.and_then(|node| changed_at(node));
+    let has_settled =
+        |place: &Node| changed_at(place).is_none_or(|at| Some(at) <= failed_at || at + BOOT_LEAD_MAX <= snap.now());
+
     // The scheduler may choose any of them, and nothing would move a successor that lacks its image.
     places.clone().all(|place| images.iter().all(|name| names_of(place, name).is_some()))
-        && places.any(|place| !is_taken_by_sibling(snap, pod, place))
+        && places.any(|place| has_settled(place) && !is_taken_by_sibling(snap, pod, place))
 }
 
 /// A node lists an image without a digest if no registry has given it.

@@ -80,3 +80,16 @@ fn a_pod_stays_if_its_successor_could_not_start() {
     assert!(is_evicted(Case { pod, ..Case::default() }));
     assert!(!is_evicted(Case { pod, other_nodes: Some(&with_sibling), ..Case::default() }));
 }
+
+#[test]
+fn a_machine_that_has_just_booted_takes_no_pods_of_one_that_was_already_down() {
+    let ready = |status: &str, secs_ago: i64| {
+        let time = Timestamp::from_secs(NOW - secs_ago);
+        format!(r#"status.conditions=[{{"type":"Ready","status":"{status}","lastTransitionTime":"{time}"}}]"#)
+    };
+    let moves = |down_secs: i64, up_secs: i64| {
+        let other = format!("node n2 {}", ready("True", up_secs));
+        is_evicted(Case { node: &ready("Unknown", down_secs), other_nodes: Some(&other), ..Case::default() })
+    };
+    assert_eq!([moves(30, 40), moves(1_000, 40), moves(1_000, 200)], [true, false, true]);
+}
