@@ -114,8 +114,9 @@ pub async fn watch_volumes(ctx: &Context) {
 
 /// An administrator may have mounted the disk of a static volume for reading only.
 fn probe_volume(dir: &Path) -> io::Result<()> {
+    let is_provisioned = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"pvc-"));
     let is_meant_read_only =
-        || Some(mounts::containing(&mounts::read().ok()?, &dir.canonicalize().ok()?)?.is_read_only);
+        || Some(!is_provisioned && mounts::containing(&mounts::read().ok()?, &dir.canonicalize().ok()?)?.is_read_only);
     probe::without_file(dir).or_else(|error| if is_meant_read_only() == Some(true) { Ok(()) } else { Err(error) })
 }
 

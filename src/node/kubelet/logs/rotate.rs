@@ -17,7 +17,6 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Nothing is known of the pace of a new container, so its log is looked at after this time.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const NAMES_AHEAD_MAX: u64 = 3_600;
 
 static NOT_ROTATED: Fault = Fault::warning(
     "LogsNotRotated",
@@ -108,10 +107,15 @@ fn need_of(path: &Path, bytes_max: u64) -> (Need, u64) {
 
 /// A fast writer is rotated several times a second. Its names then run ahead of the clock, which keeps their order.
 fn free_name(path: &Path, name: &str, now: skiff_object::Timestamp) -> String {
-    let newest =
-        skiff_cri::logs::dir_of(path).ok().and_then(|dir| superfluous(&dir, name, 1).pop()).unwrap_or_default();
-    let mut names = (0..NAMES_AHEAD_MAX).map(|secs| set_aside_name(name, now + Duration::from_secs(secs)));
-    names.find(|later| *later > newest).unwrap_or_else(|| set_aside_name(name, now))
+    let newest = skiff_cri::logs::dir_of(path).ok().and_then(|dir| superfluous(&dir, name, 1).pop());
+    let after_newest =
+        newest.and_then(|newest| time_in(&newest[name.len() + 1..])).map(|at| at + Duration::from_secs(1));
+    set_aside_name(name, after_newest.map_or(now, |at| at.max(now)))
+}
+
+fn time_in(stamp: &str) -> Option<skiff_object::Timestamp> {
+    let [year, month, day, hour, minute, second] = [0..4, 4..6, 6..8, 9..11, 11..13, 13..15].map(|at| stamp.get(at));
+    skiff_object::Timestamp::parse(&format!("{}-{}-{}T{}:{}:{}Z", year?, month?, day?, hour?, minute?, second?))
 }
 
 /// Name of a rotated log, such as `0.log.20260102-030405`.
@@ -133,6 +137,17 @@ fn superfluous(dir: &Dir, name: &str, files_max: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rotated_log_sorts_last_however_far_the_names_are_ahead() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("0.log");
+        let now = skiff_object::Timestamp::parse("2026-01-01T00:00:00Z").unwrap();
+        assert_eq!(free_name(&log, "0.log", now), "0.log.20260101-000000");
+
+        fs::write(dir.path().join("0.log.20260131-235959"), "").unwrap();
+        assert_eq!(free_name(&log, "0.log", now), "0.log.20260201-000000");
+    }
 
     #[test]
     fn the_newest_logs_are_kept() {
