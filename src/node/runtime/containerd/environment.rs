@@ -1,4 +1,4 @@
-//! containerd's environment: that of this process, with `CONTAINERD_X` passed as `X`.
+//! containerd's environment: that of this process without skiff's settings, with `CONTAINERD_X` passed as `X`.
 //!
 //! `CONTAINERD_HTTP_PROXY` sets a proxy for image pulls only. `CONTAINERD_LOG_LEVEL` is passed as an argument.
 //!
@@ -10,6 +10,8 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt;
 
 const PREFIX: &str = "CONTAINERD_";
+/// skiff's own settings. Some are tokens and keys, and containerd and the shims outlive skiff.
+const OWN_PREFIXES: [&str; 3] = ["SKIFF_", "K3S_", "AWS_"];
 const LOG_LEVEL: &str = "LOG_LEVEL";
 
 /// By how many percent containerd's heap grows between collections. Go's default is 100; runc's shim sets its own.
@@ -33,6 +35,7 @@ impl Environment {
     fn from_ours(ours: impl Iterator<Item = (OsString, OsString)>) -> Self {
         // Only skiff notifies systemd.
         let ours = ours.filter(|(name, _)| name != "NOTIFY_SOCKET");
+        let ours = ours.filter(|(name, _)| !OWN_PREFIXES.iter().any(|own| name.to_string_lossy().starts_with(own)));
         let stripped = |name: &OsString| Some(OsString::from(name.to_str()?.strip_prefix(PREFIX)?));
         let (special, mut all): (BTreeMap<_, _>, BTreeMap<_, _>) = ours.partition(|(name, _)| stripped(name).is_some());
         all.remove(&OsString::from(LOG_LEVEL));
@@ -98,6 +101,7 @@ mod tests {
     fn variables_for_containerd_alone_replace_those_of_skiff() {
         let ours = [("HTTP_PROXY", "a"), ("CONTAINERD_HTTP_PROXY", "b"), ("NOTIFY_SOCKET", "/x"), ("LOG_LEVEL", "z")];
         assert_eq!(of(&ours), Environment(BTreeMap::from([("HTTP_PROXY".into(), "b".into())])));
+        assert_eq!(of(&[("SKIFF_TOKEN", "t"), ("K3S_TOKEN", "t"), ("AWS_SECRET_ACCESS_KEY", "k")]), of(&[]));
         assert_eq!(of(&[("CONTAINERD_LOG_LEVEL", "debug")]).log_level(), Some(&"debug".into()));
     }
 
