@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # 0.5 wrote --token into the unit and the upgrade command. A Plan moves it where only root reads it, and keeps the rest of the unit.
 # An agent then forgets it also in the files that are kept for a rollback, and starts again after that rollback.
-. "$CHECKS/lib.sh"; . "$CHECKS/install/machine.bash"; here=$CHECKS/install; . "$here/release.bash"
+. "$CHECKS/lib.sh"; . "$CHECKS/install/machine.bash"; here=$CHECKS/install; . "$CHECKS/install/release.bash"
 
 cases systemd <<'END'
 booted; new=v9.0.0+skiff9.0.0; token=sesame-for-all; httpd -p 127.0.0.1:8080 -h /site; version v1
