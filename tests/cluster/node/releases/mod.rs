@@ -301,7 +301,7 @@ fn the_uninstaller_keeps_the_other_files_of_a_data_directory() {
     let own = "agent/kubelet/a crashes/running process.lock storage/.snapshots/snapcontent-1/a storage/pvc-01234567-89ab-c_default_db/a";
     m.run(&format!("for file in {foreign} {own}; do mkdir -p $(dirname data/$file); touch data/$file; done"));
 
-    m.run("program v1; install v1; bare bin/skiff-uninstall.sh | grep 'kept .*/data'");
+    m.run("program v1; install v1; bare bin/skiff-uninstall.sh --yes | grep 'kept .*/data'");
     assert_eq!(m.run("find data -type f | cut -d/ -f2- | LC_ALL=C sort | xargs").trim(), foreign);
 }
 
@@ -311,7 +311,7 @@ fn the_uninstaller_keeps_what_was_in_its_directories_before() {
     m.run("mkdir -p data/server/world data/agent/.ssh data/storage/.git; program v1; install v1");
     m.run("mkdir -p data/server/tls data/agent/kubelet data/storage/.erase-0123456789abcdef; install v1");
 
-    m.run("bare bin/skiff-uninstall.sh");
+    m.run("bare bin/skiff-uninstall.sh --yes");
     let left = m.run("find data -mindepth 2 | cut -d/ -f2- | LC_ALL=C sort | xargs");
     assert_eq!(left.trim(), "agent/.ssh server/world storage/.git");
 }
@@ -394,7 +394,7 @@ fn the_uninstaller_erases_the_directory_that_the_server_would_use() {
 
     m.run(&format!("unset SKIFF_DATA_DIR; {}; install v1; echo '[' >/etc/skiff/config.yaml", configure("first")));
     m.fails("$REAL uninstall", "cannot tell the data directory");
-    m.run("bin/skiff-uninstall.sh | grep 'the data directory of the last installation'; test ! -e first");
+    m.run("bin/skiff-uninstall.sh --yes | grep 'the data directory of the last installation'; test ! -e first");
 }
 
 #[test]
@@ -404,7 +404,8 @@ fn a_missing_configuration_file_does_not_lead_the_uninstaller_to_the_default_dir
     m.run("unset SKIFF_DATA_DIR; program v1; install v1 --config $ROOT/lab.yaml; rm lab.yaml");
 
     m.fails("$REAL killall", "lab.yaml does not exist");
-    m.run("bin/skiff-uninstall.sh; test ! -e data");
+    m.fails("bin/skiff-uninstall.sh", "add --yes to confirm");
+    m.run("bin/skiff-uninstall.sh --yes; test ! -e data");
 }
 
 #[test]
