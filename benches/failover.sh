@@ -62,8 +62,8 @@ fi
   *) roles='server server server' nodes=3 ;;
   esac
   # Any host may turn out to be the victim.
-  disk_of() { if [ "$4" = hung ] && [ $5 != 4 ]; then echo $D/$5/server; else echo $D/$5; fi; }
-  if [[ $4 = hung || $4 = read-only ]]; then for host in 1 2 3 4; do own_disk "$(disk_of "$@" $host)"; done; fi
+  disk_of() { if [ "$1" = hung ] && [ $2 != 4 ]; then echo $D/$2/server; else echo $D/$2; fi; }
+  if [[ $4 = hung || $4 = read-only ]]; then for host in 1 2 3 4; do own_disk "$(disk_of "$4" $host)"; done; fi
   machines "$roles" "${flags[@]}"
   case $3 in agent) lost=4 ;; server) lost=$(($(leader) % 3 + 1)) ;; *) lost=$(leader) ;; esac
   admin_host=$((lost == 1 ? 2 : 1))
@@ -86,7 +86,7 @@ fi
   case $4 in
   power) pull_plug $lost ;;
   cable) cable $lost down ;;
-  hung) hang_disk "$(disk_of "$@" $lost)" ;;
+  hung) hang_disk "$(disk_of "$4" $lost)" ;;
   read-only) mount -o remount,abort $D/$lost ;;
   shutdown) shut_down $lost ;;
   esac
