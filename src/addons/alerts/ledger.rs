@@ -182,7 +182,7 @@ impl Observation {
 }
 
 impl Notice {
-    /// For a receiver that has refused the text.
+    /// Returns the short form, which is sent when a receiver has refused the whole text.
     pub fn brief(&self) -> Self {
         let message = format!("{} {}", self.alert.reason, abbreviate(&self.alert.subject, BRIEF_SUBJECT_BYTES_MAX));
         let alert = Alert { message, remedy: "Run `skiff status`.".into(), ..self.alert.clone() };

@@ -12,7 +12,7 @@ const FILE: &str = ".skiff-probe";
 /// No directory has this name.
 const MISSING: &str = ".skiff-no-such-directory";
 
-/// For a directory of skiff's own. It also reaches the device, with an empty flush.
+/// Probes a directory of skiff's own. An empty flush makes the probe reach the device.
 pub fn with_file(dir: &Path) -> io::Result<()> {
     let probe = || {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(dir.join(FILE))?;
@@ -22,7 +22,7 @@ pub fn with_file(dir: &Path) -> io::Result<()> {
     probe().or_else(ignore_harmless)
 }
 
-/// For a directory in which nothing may be created. An idle disk is not woken.
+/// Probes a directory in which nothing may be created. An idle disk is not woken.
 pub fn without_file(dir: &Path) -> io::Result<()> {
     // The kernel asks for the right to write before it looks for the name.
     fs::remove_dir(dir.join(MISSING)).or_else(ignore_harmless)?;

@@ -96,7 +96,7 @@ enum Need {
     Reopening,
 }
 
-/// Also returns the size of the log.
+/// Returns what the log needs, and its size.
 fn need_of(path: &Path, bytes_max: u64) -> (Need, u64) {
     match skiff_cri::logs::open(path).and_then(|log| log.metadata()) {
         Ok(meta) => (if meta.len() > bytes_max { Need::Rotation } else { Need::Nothing }, meta.len()),

@@ -262,7 +262,7 @@ impl Pods {
         self.residents_changed.notify_one();
     }
 
-    /// What the pods hold that an earlier process has started.
+    /// Returns the pods that an earlier process has started, with the resources that they hold.
     fn started_without_worker(&self, changes: &[(Key, Change)]) -> Vec<Arc<NodePod>> {
         let pods =
             changes.iter().filter(|(key, _)| POD.is(key.resource())).filter_map(|(_, change)| change.after.as_ref());
