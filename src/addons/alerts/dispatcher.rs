@@ -45,6 +45,8 @@ pub struct Dispatcher {
     pause_min: Duration,
     /// The receiver has objected to these even in their brief form. The latest is last.
     refused: Vec<Notice>,
+    /// Until then, the refused notices wait, and the others go without them.
+    refused_until: Instant,
     attempted_at: Option<Instant>,
     /// When the receiver has last got all open alerts.
     repeated_at: Option<Instant>,
@@ -85,6 +87,7 @@ impl Dispatcher {
             failures: 0,
             pause_min: Duration::ZERO,
             refused: Vec::new(),
+            refused_until: Instant::now(),
             attempted_at: None,
             repeated_at: None,
         })
@@ -110,32 +113,42 @@ impl Dispatcher {
         let pause = self.attempted_at.map_or(Duration::MAX, |at| at.elapsed());
         let is_stale = self.repeated_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
         let repeats_open = self.receiver.format == Format::Alertmanager && is_stale;
-        let notices = self.ledger.due(repeats_open);
+        let mut notices = self.ledger.due(repeats_open);
+        self.refused.retain(|refused| notices.contains(refused));
+        let holds_back = !self.refused.is_empty() && Instant::now() < self.refused_until;
+        notices.retain(|notice| !(holds_back && self.refused.contains(notice)));
         if notices.is_empty() || pause < self.pause_min {
             return;
         }
 
         self.attempted_at = Some(Instant::now());
+        self.pause_min = Duration::ZERO;
         match self.send(&notices).await {
             Ok(()) => {
-                self.failures = 0;
-                self.pause_min = Duration::ZERO;
                 if repeats_open {
                     self.repeated_at = self.attempted_at;
                 }
-                self.ledger.failure = None;
-            }
-            Err(error) => {
-                if self.failures == 0 {
-                    tracing::warn!(%error, "cannot deliver alerts; they wait for the receiver");
+                if !holds_back {
+                    self.failures = 0;
+                    self.ledger.failure = None;
                 }
-                self.failures = self.failures.saturating_add(1);
-                self.pause_min = match error.cause {
-                    Cause::Busy(pause) => pause.max(RETRY.delay(self.failures)),
-                    Cause::Content | Cause::Other => RETRY.delay(self.failures),
-                };
-                self.ledger.failure = Some(error.to_string());
             }
+            Err(error) => self.note_failure(&error),
+        }
+    }
+
+    fn note_failure(&mut self, error: &Undelivered) {
+        if self.failures == 0 {
+            tracing::warn!(%error, "cannot deliver alerts; they wait for the receiver");
+        }
+        self.failures = self.failures.saturating_add(1);
+        self.ledger.failure = Some(error.to_string());
+
+        let delay = RETRY.delay(self.failures);
+        match error.cause {
+            Cause::Busy(pause) => self.pause_min = pause.max(delay),
+            Cause::Other => self.pause_min = delay,
+            Cause::Content => self.refused_until = Instant::now() + delay,
         }
     }
 
@@ -149,7 +162,6 @@ impl Dispatcher {
         // Those that were refused last time come last.
         let mut singles = notices.to_vec();
         singles.sort_by_key(|notice| self.refused.iter().position(|refused| refused == notice));
-        self.refused.retain(|refused| notices.contains(refused));
         let mut outcome = Ok(());
         for notice in singles.iter().take(SINGLES_MAX) {
             match self.send_alone(notice).await {

@@ -11,6 +11,8 @@ use crate::{Alert, Dispatcher, Endpoint, Observation, Receiver, Severity, Storag
 use skiff_object::Timestamp;
 
 const THEIR_TIME: &str = "2027-01-01T00:00:00Z";
+/// The receiver refuses each message that has this subject.
+const UNWELCOME: &str = "unwelcome";
 
 /// Sends to a stand-in for Alertmanager, whose clock stands at [`THEIR_TIME`].
 struct Site {
@@ -61,8 +63,13 @@ fn receive(listener: &TcpListener, received: &mpsc::Sender<Vec<Value>>) {
 
         let mut body = vec![0; length.unwrap()];
         stream.read_exact(&mut body).unwrap();
-        received.send(serde_json::from_slice(&body).unwrap()).unwrap();
-        let answer = "HTTP/1.1 200 OK\r\nDate: Fri, 01 Jan 2027 00:00:00 GMT\r\nContent-Length: 0\r\n\r\n";
+        let status = if String::from_utf8_lossy(&body).contains(UNWELCOME) {
+            "400 Bad Request"
+        } else {
+            received.send(serde_json::from_slice(&body).unwrap()).unwrap();
+            "200 OK"
+        };
+        let answer = format!("HTTP/1.1 {status}\r\nDate: Fri, 01 Jan 2027 00:00:00 GMT\r\nContent-Length: 0\r\n\r\n");
         stream.get_mut().write_all(answer.as_bytes()).unwrap();
     }
 }
@@ -89,4 +96,23 @@ async fn an_alert_ends_in_alertmanagers_present_if_the_sites_clock_is_ahead() {
     }
     let last = sent.last().unwrap();
     assert_eq!([&last["startsAt"], &last["endsAt"]], [THEIR_TIME; 2]);
+}
+
+#[tokio::test]
+async fn a_notice_that_is_refused_for_good_delays_no_other_and_stays_reported() {
+    let mut site = Site::start().await;
+    let mut subjects = vec![UNWELCOME.to_owned()];
+    for _ in 0..20 {
+        site.step(&subjects, THEIR_TIME).await;
+    }
+
+    for subject in ["a", "b", "c"] {
+        subjects.push(subject.into());
+        // A problem is announced at the second look.
+        site.step(&subjects, THEIR_TIME).await;
+        let sent = site.step(&subjects, THEIR_TIME).await;
+        assert!(sent.iter().any(|alert| alert["labels"]["subject"] == subject), "{subject}");
+        assert!(site.dispatcher.failure().is_some());
+        site.step(&subjects, THEIR_TIME).await;
+    }
 }
