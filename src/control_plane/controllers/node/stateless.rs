@@ -7,7 +7,7 @@ use skiff_client::{ObjectView, Snapshot};
 use skiff_failover::mobility;
 use skiff_object::kind::{DEPLOYMENT, REPLICA_SET};
 use skiff_object::view::{Deployment, Node, Pod, SHUTTING_DOWN, Taint, Toleration};
-use skiff_object::{ObjectRef, TreePath};
+use skiff_object::{ObjectRef, Quantity, TreePath, quota, sums};
 
 /// What admission gives a pod, unless the administrator has chosen another time.
 const DEFAULT_TOLERATION_SECS: i64 = 300;
@@ -65,7 +65,26 @@ pub fn can_move(snap: &Snapshot, pod: &ObjectView<Pod>) -> bool {
 
     // The scheduler may choose any of them, and nothing would move a successor that lacks its image.
     places.clone().all(|place| images.iter().all(|name| names_of(place, name).is_some()))
-        && places.any(|place| has_settled(place) && !is_taken_by_sibling(snap, pod, place))
+        && places.any(|place| has_settled(place) && !is_taken_by_sibling(snap, pod, place) && fits(snap, pod, place))
+}
+
+/// Pods of a lower priority are not counted, since the scheduler would preempt them.
+fn fits(snap: &Snapshot, pod: &ObjectView<Pod>, place: &ObjectView<Node>) -> bool {
+    let use_of = |pod: &ObjectView<Pod>| quota::use_of("pods", &pod.object().tree(), &|_| None, snap.now());
+    let mut own = use_of(pod);
+    own.retain(|name, amount| name.starts_with("requests.") && !amount.is_zero());
+    if own.is_empty() {
+        return true;
+    }
+
+    let mut total = own.clone();
+    for other in snap.pods_on_node(place.name()).iter().filter(|other| other.priority() >= pod.priority()) {
+        sums::add(&mut total, &use_of(other));
+    }
+    own.keys().all(|name| {
+        let allocatable = place.status.allocatable.get(name.trim_start_matches("requests."));
+        allocatable.and_then(|text| Quantity::parse(text).ok()).is_some_and(|allocatable| total[name] <= allocatable)
+    })
 }
 
 /// A node lists an image without a digest if no registry has given it.

@@ -82,6 +82,17 @@ fn a_pod_stays_if_its_successor_could_not_start() {
 }
 
 #[test]
+fn a_pod_stays_if_its_requests_fit_nowhere() {
+    let pod = r#"spec.containers=[{"resources":{"requests":{"memory":"600Mi"}}}]"#;
+    let empty = format!(r#"{HEALTHY} status.allocatable={{"memory":"1Gi"}}"#);
+    let moves = |other_nodes: &str| is_evicted(Case { pod, other_nodes: Some(other_nodes), ..Case::default() });
+
+    assert!(moves(&empty));
+    assert!(!moves(&format!("{empty}\npod other node=n2 {pod}")));
+    assert!(moves(&format!("{empty}\npod other node=n2 spec.priority=-1 {pod}")));
+}
+
+#[test]
 fn a_machine_that_has_just_booted_takes_no_pods_of_one_that_was_already_down() {
     let ready = |status: &str, secs_ago: i64| {
         let time = Timestamp::from_secs(NOW - secs_ago);
