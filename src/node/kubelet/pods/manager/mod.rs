@@ -303,7 +303,10 @@ impl Pods {
 
     /// The pods whose requests count.
     pub(crate) fn active(&self) -> Vec<Arc<NodePod>> {
-        let workers = self.lock();
+        self.active_among(&self.lock())
+    }
+
+    fn active_among(&self, workers: &HashMap<String, WorkerEntry>) -> Vec<Arc<NodePod>> {
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         let mut active = Vec::from_iter(updates.filter(PodUpdate::takes_room).map(|update| update.pod));
         active.extend(self.unloaded.lock().iter().filter(|pod| !workers.contains_key(pod.uid())).cloned());
@@ -385,15 +388,8 @@ impl Pods {
             return;
         }
 
-        let mut others: Vec<Arc<NodePod>> = workers
-            .iter()
-            .filter(|(other, _)| *other != uid)
-            .map(|(_, other)| other.handle.updates.borrow().clone())
-            .filter(|update| update.takes_room())
-            .map(|update| update.pod)
-            .collect();
-        others.extend(self.unloaded.lock().iter().filter(|pod| !workers.contains_key(pod.uid())).cloned());
-        let others: Vec<&NodePod> = others.iter().map(AsRef::as_ref).collect();
+        let active = self.active_among(workers);
+        let others: Vec<&NodePod> = active.iter().map(AsRef::as_ref).filter(|pod| pod.uid() != uid).collect();
         let is_pinned = self.ctx.cpus.is_some() && (cpus::pins(&before.pod) || cpus::pins(&worker.desired));
         let (pod, pending) =
             allocate::allocate(NodePod::clone(&worker.desired), &before.pod, &others, &self.ctx.allocatable, is_pinned);
