@@ -26,7 +26,7 @@ use skiff_network::overlay::PEERS_UNREACHABLE;
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
 use skiff_store::{Health, Store};
-use skiff_volumes::disk::{Disk, FREE_BYTES_MIN, FREE_INODES_MIN};
+use skiff_volumes::disk::{Disk, FREE_BYTES_MIN};
 
 pub const NO_LEADER: &str = "NoLeader";
 pub const REJECTED: &str = "ServerRejected";
@@ -343,11 +343,11 @@ pub fn of_certificate(certificate: &Certificate, process: &Process) -> Option<Pr
     Some(problem.about("certificate", name))
 }
 
-/// Such a disk refuses new files with the message of a full one, however much space it has. Btrfs counts no inodes.
+/// Such a disk refuses new files with the message of a full one, however much space it has.
 pub fn of_inodes(path: &str, disk: &Disk) -> Option<Problem> {
     let remedy = format!("Remove small files. `du --inodes -x {path}` counts those below the data directory.");
-    let is_out = disk.inodes > 0 && disk.inodes_free < FREE_INODES_MIN;
-    is_out.then(|| Problem::error("DiskOutOfInodes", format!("the disk of {path} has run out of inodes"), remedy))
+    disk.lacks_inodes()
+        .then(|| Problem::error("DiskOutOfInodes", format!("the disk of {path} has run out of inodes"), remedy))
 }
 
 pub fn of_disk(disk: &DiskUsage) -> Option<Problem> {

@@ -72,9 +72,35 @@ pub fn containing<'t>(table: &'t str, path: &Path) -> Option<Mount<'t>> {
     parse(table).filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.iter().count())
 }
 
+/// Returns the number of a device as the table and sysfs write it.
+pub fn device_number(device: u64) -> String {
+    format!("{}:{}", nix::sys::stat::major(device), nix::sys::stat::minor(device))
+}
+
+/// Finds the mount of a directory on the device `number`. Some file systems report another number than their mount has,
+/// and a path with links leads to another mount, so either match is enough.
+pub fn of_directory<'t>(table: &'t str, number: &str, dir: &Path) -> Option<Mount<'t>> {
+    let matches = |mount: &Mount<'_>| (mount.device == number, dir.starts_with(&mount.point));
+    let candidates = parse(table).filter(|mount| matches(mount) != (false, false));
+    candidates.max_by_key(|mount| (matches(mount), mount.point.iter().count()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_is_on_the_innermost_mount_of_its_device() {
+        let table = "\
+22 1 179:2 / / rw,relatime shared:1 - ext4 /dev/mmcblk0p2 rw
+30 22 0:26 / /var rw - tmpfs tmpfs rw
+31 30 259:1 / /var/my\\040disk rw master:3 - xfs /dev/nvme0n1p1 rw
+";
+        let source = |number: &str, dir: &str| of_directory(table, number, dir.as_ref()).unwrap().source;
+        assert_eq!(source("179:2", "/home/x"), "/dev/mmcblk0p2");
+        assert_eq!([source("259:1", "/var/my disk/x"), source("259:1", "/link")], ["/dev/nvme0n1p1"; 2]);
+        assert_eq!(source("0:99", "/var/lib"), "tmpfs");
+    }
 
     #[test]
     fn tags_escapes_and_an_empty_source_shift_no_field() {

@@ -9,7 +9,7 @@ use skiff_base::beneath::{Dir, Visit};
 
 /// With less, a disk counts as full.
 pub const FREE_BYTES_MIN: u64 = 16 << 20;
-pub const FREE_INODES_MIN: u64 = 100;
+const FREE_INODES_MIN: u64 = 100;
 
 /// One file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +33,15 @@ impl Disk {
             inodes: stat.f_files,
             inodes_free: stat.f_favail,
         })
+    }
+
+    /// Btrfs counts no inodes.
+    pub fn lacks_inodes(&self) -> bool {
+        self.inodes > 0 && self.inodes_free < FREE_INODES_MIN
+    }
+
+    pub fn is_full(&self) -> bool {
+        (self.capacity_bytes > 0 && self.available_bytes < FREE_BYTES_MIN) || self.lacks_inodes()
     }
 
     /// Usage in percent, as in `df`.

@@ -34,6 +34,7 @@ mod path_records;
 mod payload;
 pub mod persistent;
 pub mod provision;
+pub mod provisioned;
 mod quota;
 #[cfg(test)]
 mod race_tests;
@@ -45,6 +46,7 @@ pub mod uncompared;
 mod unmounted;
 mod volume_dir;
 pub mod wanted;
+mod writeback;
 
 use std::collections::BTreeMap;
 use std::io;

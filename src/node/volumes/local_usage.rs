@@ -94,12 +94,12 @@ impl LocalClaim {
         *self.known.lock()
     }
 
-    /// Walks through the files if that is due.
-    pub async fn measure(&self, ctx: &Context, urgency: Urgency) {
+    /// Walks through the files if that is due, and returns whether it was.
+    pub async fn walk(&self, urgency: Urgency) -> bool {
         let walker = self.walker.clone().lock_owned().await;
         let before = self.usage();
         if urgency == Urgency::Routine && before.is_some_and(|it| Instant::now() < it.due_at) {
-            return;
+            return false;
         }
         // The result is kept even if the caller gives up.
         let claim = self.clone();
@@ -108,6 +108,15 @@ impl LocalClaim {
             drop(walker);
         })
         .await;
+        true
+    }
+
+    /// Does the same for a mounted claim, whose size the node may read.
+    pub async fn measure(&self, ctx: &Context, urgency: Urgency) {
+        let before = self.usage();
+        if !self.walk(urgency).await {
+            return;
+        }
 
         // Nothing tells a node that a claim was expanded.
         let Some(now) = self.usage() else { return };

@@ -227,7 +227,7 @@ pub fn remove_all(dir: &Path) -> io::Result<()> {
 }
 
 /// `dir` without symbolic links, as in the mount table; `None` if it does not exist.
-fn real(dir: &Path) -> io::Result<Option<PathBuf>> {
+pub(crate) fn real(dir: &Path) -> io::Result<Option<PathBuf>> {
     let Some((parent, name)) = dir.parent().zip(dir.file_name()) else { return Ok(None) };
     Ok(super::volume_dir::if_exists(parent.canonicalize())?.map(|parent| parent.join(name)))
 }

@@ -7,7 +7,9 @@ use futures_util::future::join_all;
 
 use super::holds::{self, Backing, Held, Hold, Progress};
 use super::wanted::{Source, Wanted};
-use super::{MountedVolume, VolumeError, blocking, exclusive, host_path, local, ownership, remote, unmounted};
+use super::{
+    MountedVolume, VolumeError, blocking, exclusive, host_path, local, ownership, remote, unmounted, writeback,
+};
 use crate::context::Context;
 use crate::csi;
 use skiff_base::service::Scope;
@@ -36,7 +38,14 @@ pub async fn set_up(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<Mou
         let mounted = by_type(ctx, pod, &Wanted { read_only: false, ..wanted.clone() }).await?;
         return Ok(MountedVolume { read_only: true, ..mounted });
     }
-    by_type(ctx, pod, wanted).await
+
+    let mounted = by_type(ctx, pod, wanted).await?;
+    let state = ctx.paths.kubelet.clone();
+    Ok(Scope::blocking(move || {
+        writeback::limit(&mounted, &state);
+        mounted
+    })
+    .await)
 }
 
 fn is_also_written(pod: &NodePod, wanted: &Wanted) -> bool {

@@ -17,12 +17,13 @@ use skiff_base::health::Fault;
 use skiff_base::mounts;
 use skiff_base::service::Scope;
 use skiff_cri::paths::Paths;
+use skiff_volumes::provisioned::Provisioned;
 
 const NODE_PERIOD: Duration = Duration::from_secs(5);
 const VOLUME_PERIOD: Duration = Duration::from_secs(30);
 /// A busy card delays a probe for longer, but completes other requests meanwhile.
 const STANDSTILL_MAX: Duration = Duration::from_secs(15);
-/// The limit for a file system without one block device, such as btrfs, whose progress is not known.
+/// This limit applies to a file system without one block device, such as btrfs, whose progress is not known.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The rest of a device may work while one file system on it is stuck.
 const DELAY_MAX: Duration = Duration::from_secs(300);
@@ -41,11 +42,11 @@ static VOLUME_DISK_FAILED: Fault = Fault::error(
 /// Says which of the disks that every pod needs has failed, and how.
 pub type DiskFailure = watch::Receiver<Option<String>>;
 
-/// One directory. It has at most one probe under way, so a hung disk takes one thread.
+/// A watched directory has at most one probe under way, so a hung disk takes one thread.
 struct Watched {
     dir: PathBuf,
     probe: fn(&Path) -> io::Result<()>,
-    /// It is known from the last probe that has ended.
+    /// The last probe that has ended has found this device.
     device: Option<u64>,
     pending: Option<Pending>,
     failure: Option<String>,
@@ -54,7 +55,7 @@ struct Watched {
 struct Pending {
     probe: BoxFuture<'static, (io::Result<()>, Option<u64>)>,
     since: Instant,
-    /// The device's completed requests, and since when that count stands.
+    /// The device had completed so many requests at that time, and none since.
     progress: (Option<u64>, Instant),
 }
 
@@ -94,8 +95,10 @@ pub async fn watch_volumes(ctx: &Context) {
         let mut claims = ctx.volumes.mounts.local_claims();
         claims.retain(|mounted| !mounted.writers.is_empty());
         known.retain(|path, _| claims.iter().any(|mounted| mounted.claim.path == *path));
+        let provisioned = Provisioned::read(&ctx.volumes).await;
         for path in claims.iter().map(|mounted| &mounted.claim.path) {
-            known.entry(path.clone()).or_insert_with(|| Watched::new(path, probe_volume));
+            let probe = if provisioned.has(path) { probe::without_file } else { probe_static_volume };
+            known.entry(path.clone()).or_insert_with(|| Watched::new(path, probe)).probe = probe;
         }
         join_all(known.values_mut().map(|watched| watched.look(next_round))).await;
 
@@ -113,10 +116,9 @@ pub async fn watch_volumes(ctx: &Context) {
 }
 
 /// An administrator may have mounted the disk of a static volume for reading only.
-fn probe_volume(dir: &Path) -> io::Result<()> {
-    let is_provisioned = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"pvc-"));
+fn probe_static_volume(dir: &Path) -> io::Result<()> {
     let is_meant_read_only =
-        || Some(!is_provisioned && mounts::containing(&mounts::read().ok()?, &dir.canonicalize().ok()?)?.is_read_only);
+        || Some(mounts::containing(&mounts::read().ok()?, &dir.canonicalize().ok()?)?.is_read_only);
     probe::without_file(dir).or_else(|error| if is_meant_read_only() == Some(true) { Ok(()) } else { Err(error) })
 }
 
@@ -155,12 +157,11 @@ impl Watched {
         }
     }
 
-    /// It does not touch the disk.
+    /// Names the disk without touching it.
     fn describe(&self, what: &str) -> String {
         let table = mounts::read().unwrap_or_default();
-        let number = self.device.map(|it| format!("{}:{}", rustix::fs::major(it), rustix::fs::minor(it)));
-        let by_number = mounts::parse(&table).find(|mount| Some(mount.device) == number.as_deref());
-        let source = by_number.or_else(|| mounts::containing(&table, &self.dir)).map_or("", |mount| mount.source);
+        let number = self.device.map(mounts::device_number).unwrap_or_default();
+        let source = mounts::of_directory(&table, &number, &self.dir).map_or("", |mount| mount.source);
         format!("the disk {source} of {} {what}", self.dir.display())
     }
 }

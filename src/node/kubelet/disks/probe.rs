@@ -7,7 +7,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// An empty file.
+use skiff_base::mounts;
+
+/// The probe's file has this name, and stays empty.
 const FILE: &str = ".skiff-probe";
 /// No directory has this name.
 const MISSING: &str = ".skiff-no-such-directory";
@@ -29,15 +31,14 @@ pub fn without_file(dir: &Path) -> io::Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).or_else(ignore_harmless)
 }
 
-/// The number of the device that `dir` is on.
+/// Returns the number of the device that `dir` is on.
 pub fn device_of(dir: &Path) -> Option<u64> {
     Some(dir.metadata().ok()?.dev())
 }
 
 /// Counts the reads and writes that a block device has completed. It does not block.
 pub fn completed_requests(device: u64) -> Option<u64> {
-    let number = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
-    let stat = fs::read_to_string(format!("/sys/dev/block/{number}/stat")).ok()?;
+    let stat = fs::read_to_string(format!("/sys/dev/block/{}/stat", mounts::device_number(device))).ok()?;
     let [reads, _, _, _, writes, ..] = stat.split_whitespace().collect::<Vec<_>>()[..] else { return None };
     Some(reads.parse::<u64>().ok()? + writes.parse::<u64>().ok()?)
 }

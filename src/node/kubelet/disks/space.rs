@@ -17,8 +17,9 @@ use skiff_base::health::Fault;
 use skiff_base::mounts;
 use skiff_base::names::shortened;
 use skiff_base::service::Scope;
-use skiff_volumes::disk::{Disk, FREE_BYTES_MIN, FREE_INODES_MIN};
+use skiff_volumes::disk::Disk;
 use skiff_volumes::local_usage::{LocalClaim, Urgency};
+use skiff_volumes::provisioned::Provisioned;
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// A fault ends when two looks have not found it.
@@ -35,54 +36,71 @@ static OUTGROWN: Fault = Fault::warning(
      pods that go on writing to it.",
 );
 
-/// A file system that is short of space or inodes.
+/// A file system is short of space or inodes.
 struct Short {
     device: u64,
     mount_point: PathBuf,
     disk: Disk,
+    /// The provisioner has made these in the directory that was looked at.
+    claims: Vec<LocalClaim>,
 }
 
 pub async fn run(ctx: &Context) {
     // Each is held by the thread that reads the directory's disk, so that a hung disk blocks only one.
     let mut readers: BTreeMap<PathBuf, Arc<Mutex<()>>> = BTreeMap::new();
+    let mut unmounted: Vec<LocalClaim> = Vec::new();
     loop {
-        let claims = Vec::from_iter(ctx.volumes.mounts.local_claims().into_iter().map(|mounted| mounted.claim));
+        let mounted = Vec::from_iter(ctx.volumes.mounts.local_claims().into_iter().map(|mounted| mounted.claim));
+        for claim in &mounted {
+            // A walk that takes longer goes on, and a later look has its result.
+            let _ = timeout(LOOK_PERIOD / mounted.len() as u32, claim.measure(&ctx.volumes, Urgency::Routine)).await;
+            report_excess(claim);
+        }
+
         // The disk itself is outside of a volume, which may have a quota.
-        let parents = claims.iter().flat_map(|claim| claim.path.parent());
+        let provisioned = Arc::new(Provisioned::read(&ctx.volumes).await);
+        let parents = mounted.iter().flat_map(|claim| claim.path.parent()).chain(provisioned.parents());
         let dirs = Vec::from_iter(parents.chain([&*ctx.image_dir, &ctx.paths.pod_logs, &ctx.paths.kubelet]));
         readers.retain(|dir, _| dirs.contains(&&**dir));
         dirs.into_iter().for_each(|dir| _ = readers.entry(dir.into()).or_default());
+        let looks = readers.iter().map(|(dir, reader)| find_shortage(ctx, dir, reader, &provisioned));
+        let short = Vec::from_iter(join_all(looks).await.into_iter().flatten());
 
-        for claim in &claims {
-            // A walk that takes longer goes on, and a later look has its result.
-            let _ = timeout(LOOK_PERIOD / claims.len() as u32, claim.measure(&ctx.volumes, Urgency::Routine)).await;
-            report_excess(claim);
+        // A claim without a pod is measured only while its disk is short. Its last result spares a walk.
+        let found = short.iter().flat_map(|short| &short.claims);
+        let found = found.filter(|claim| mounted.iter().all(|it| it.path != claim.path));
+        unmounted = found.map(|new| unmounted.iter().find(|it| it.path == new.path).unwrap_or(new).clone()).collect();
+        for claim in &unmounted {
+            let _ = timeout(LOOK_PERIOD / unmounted.len() as u32, claim.walk(Urgency::Routine)).await;
         }
-        let short = join_all(readers.iter().map(|(dir, reader)| find_shortage(dir, reader))).await;
-        let short: BTreeMap<u64, Short> = short.into_iter().flatten().map(|it| (it.device, it)).collect();
-        short.values().for_each(|short| report_shortage(ctx, short, &claims));
+
+        let claims = [mounted, unmounted.clone()].concat();
+        let by_device = BTreeMap::from_iter(short.iter().map(|short| (short.device, short)));
+        by_device.values().for_each(|short| report_shortage(ctx, short, &claims));
         tokio::time::sleep(LOOK_PERIOD).await;
     }
 }
 
-async fn find_shortage(dir: &Path, reader: &Arc<Mutex<()>>) -> Option<Short> {
+async fn find_shortage(
+    ctx: &Context,
+    dir: &Path,
+    reader: &Arc<Mutex<()>>,
+    provisioned: &Arc<Provisioned>,
+) -> Option<Short> {
     let reading = reader.clone().try_lock_owned().ok()?;
     let dir = dir.to_owned();
+    let state = ctx.paths.kubelet.clone();
+    let provisioned = provisioned.clone();
     let read = Scope::blocking(move || {
         let _reading = reading;
-        let disk = Disk::of(&dir).filter(|disk| is_full(disk) || disk.used_percent() >= HIGH_PERCENT)?;
+        let disk = Disk::of(&dir).filter(|disk| disk.is_full() || disk.used_percent() >= HIGH_PERCENT)?;
         let mount_point = mounts::containing(&mounts::read().ok()?, &dir.canonicalize().ok()?)?.point;
-        Some(Short { device: device_of(&dir)?, mount_point, disk })
+        Some(Short { device: device_of(&dir)?, mount_point, disk, claims: provisioned.claims_in(&state, &dir) })
     });
     timeout(LOOK_PERIOD, read).await.ok()?
 }
 
-fn is_full(disk: &Disk) -> bool {
-    (disk.capacity_bytes > 0 && disk.available_bytes < FREE_BYTES_MIN)
-        || (disk.inodes > 0 && disk.inodes_free < FREE_INODES_MIN)
-}
-
-fn report_shortage(ctx: &Context, Short { device, mount_point, disk }: &Short, claims: &[LocalClaim]) {
+fn report_shortage(ctx: &Context, Short { device, mount_point, disk, .. }: &Short, claims: &[LocalClaim]) {
     let of_claim = |claim: &LocalClaim| {
         let usage = claim.usage().filter(|it| it.device == *device && it.size.bytes * 100 >= disk.capacity_bytes)?;
         Some((usage.size.bytes, format!("{}/{} ({})", claim.namespace, claim.name, rounded(usage.size.bytes))))
@@ -96,7 +114,7 @@ fn report_shortage(ctx: &Context, Short { device, mount_point, disk }: &Short, c
     }
     let names = shortened(largest.iter().map(|(_, name)| name), CLAIMS_NAMED_MAX);
     let cause = if largest.is_empty() { names } else { format!("its largest claims are {names}") };
-    let fault = if is_full(disk) { &FULL } else { &ALMOST_FULL };
+    let fault = if disk.is_full() { &FULL } else { &ALMOST_FULL };
     fault.raise_for(&mount_point.to_string_lossy(), &cause, FAULT_LIFETIME);
 }
 

@@ -41,6 +41,11 @@ pub(crate) fn forget(state: &Path, path: &Path) -> io::Result<()> {
     RECORDS.remove(state, path)
 }
 
+/// Blocks.
+pub(crate) fn paths(state: &Path) -> io::Result<Vec<PathBuf>> {
+    RECORDS.all(state)
+}
+
 pub(crate) async fn run(ctx: &Context) {
     let mut reported: BTreeSet<String> = BTreeSet::new();
     loop {
@@ -50,7 +55,10 @@ pub(crate) async fn run(ctx: &Context) {
             if !reported.contains(&dir) {
                 tracing::warn!(%error, "cannot close volumes to the node's other users; retrying each minute");
             }
-            OPEN.raise(&dir, &error.to_string());
+            // The recorded path may be only the prefix of the volumes' names.
+            let cause =
+                if let VolumeError::Io { source, .. } = &error { source.to_string() } else { error.to_string() };
+            OPEN.raise(&dir, &cause);
             failing.insert(dir);
         }
         reported.difference(&failing).for_each(|dir| OPEN.clear(dir));
@@ -61,7 +69,7 @@ pub(crate) async fn run(ctx: &Context) {
 
 async fn sweep(ctx: &Context) -> Vec<(PathBuf, VolumeError)> {
     let state = &ctx.paths.kubelet;
-    let known = |state: &Path| Ok([RECORDS.all(state)?, old_directories::paths(state)?].concat());
+    let known = |state: &Path| Ok([paths(state)?, old_directories::paths(state)?].concat());
     let paths = match blocking(state, known).await {
         Ok(paths) => paths,
         Err(error) => return vec![(state.clone(), error)],
