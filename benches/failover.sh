@@ -53,6 +53,9 @@ fi
   . "$CHECKS/lib.sh"
   . "$CHECKS/failover/site.bash"
   . "$CHECKS/faults/disks.bash"
+  # Any host may turn out to be the victim. The disks come first, since they would hide the images of a host.
+  disk_of() { if [ "$1" = hung ] && [ $2 != 4 ]; then echo $D/$2/server; else echo $D/$2; fi; }
+  if [[ $4 = hung || $4 = read-only ]]; then for host in 1 2 3 4; do own_disk "$(disk_of "$4" $host)"; done; fi
   . "$CHECKS/health/receiver.bash"
   flags=(--servicelb-pool 198.18.0.200 --alert-url "$RECEIVER/hook")
   [ "$2" = default ] || flags+=(--failover)
@@ -61,9 +64,6 @@ fi
   beside-witness) roles='server server witness' nodes=2 ;;
   *) roles='server server server' nodes=3 ;;
   esac
-  # Any host may turn out to be the victim.
-  disk_of() { if [ "$1" = hung ] && [ $2 != 4 ]; then echo $D/$2/server; else echo $D/$2; fi; }
-  if [[ $4 = hung || $4 = read-only ]]; then for host in 1 2 3 4; do own_disk "$(disk_of "$4" $host)"; done; fi
   machines "$roles" "${flags[@]}"
   case $3 in agent) lost=4 ;; server) lost=$(($(leader) % 3 + 1)) ;; *) lost=$(leader) ;; esac
   admin_host=$((lost == 1 ? 2 : 1))
