@@ -6,13 +6,30 @@ use super::steps::{IMAGE, http_get, install_with, uninstall};
 /// The only address of the load balancer pool.
 const POOL: &str = "10.77.0.200";
 
-/// Installs two agents as the README says.
+/// Installs one agent as the README says, and one with the server token, as the users of k3s do.
 pub fn join(server: &Machine) {
     configure(server, "");
     server.boot_up_to(3);
-    for number in [2, 3] {
-        add_agent(server, number);
-    }
+    add_agent(server, 2);
+    add_agent_with(server, 3, &server_token(server));
+}
+
+/// No file and no child process of the agent has the server token, and the agent returns from a power cut without it.
+pub fn forgotten_token(server: &Machine) {
+    let agent = server.other(3);
+    let token = server_token(server);
+    let secret = token.rsplit(':').next().unwrap();
+    let search = |paths: &str| format!("! grep -rlsF -- '{secret}' {paths} | grep .");
+    agent.wait(&search("/etc /var/lib/skiff/agent/*.json /run/skiff"));
+    agent.run(&format!("pid=$(pgrep -xo containerd) && {}", search("/proc/$pid/environ /proc/$pid/cmdline")));
+
+    // ctr does not flush the image that it has imported.
+    agent.run("sync");
+    agent.cut_power();
+    agent.boot();
+    let boot_id = agent.run("cat /proc/sys/kernel/random/boot_id");
+    server.wait(&format!("kubectl get node vm3 -o yaml | grep {boot_id} && kubectl get node vm3 | grep ' Ready '"));
+    agent.run(&search("/proc/[0-9]*/environ"));
 }
 
 /// Pods on all nodes answer, directly and through their Service.
@@ -61,15 +78,26 @@ pub fn replace(server: &Machine) {
     all_pods_answer(server, 3);
 }
 
+/// The running cluster changes to plain routes.
+pub fn host_gateway(server: &Machine) {
+    change_backend(server, "host-gw", "via 10.77.0.1 ");
+}
+
 /// The running cluster changes to WireGuard.
 pub fn wireguard(server: &Machine) {
-    configure(server, "flannel-backend: wireguard-native");
+    change_backend(server, "wireguard-native", "skiff-wg");
+    assert_ne!(server.run("cat /sys/class/net/skiff-wg/statistics/rx_packets"), "0");
+    server.other(2).run("! ip route | grep '^10.42.* via 10.77'");
+}
+
+/// Each agent then has a `route` to the pods of the server.
+fn change_backend(server: &Machine, backend: &str, route: &str) {
+    configure(server, &format!("flannel-backend: {backend}"));
     for number in [2, 4] {
         server.other(number).run("systemctl restart skiff-agent");
-        server.other(number).wait("ip route | grep skiff-wg");
+        server.other(number).wait(&format!("ip route | grep '^10.42.*{route}'"));
     }
     all_pods_answer(server, 3);
-    assert_ne!(server.run("cat /sys/class/net/skiff-wg/statistics/rx_packets"), "0");
 }
 
 /// Uninstalls the agents and switches them off, so that later steps boot new machines.
@@ -87,7 +115,14 @@ fn configure(server: &Machine, more: &str) {
 }
 
 pub fn add_agent(server: &Machine, number: u8) {
-    let token = server.run("skiff token");
+    add_agent_with(server, number, &server.run("skiff token"));
+}
+
+fn server_token(server: &Machine) -> String {
+    server.run("cat /var/lib/skiff/server/token")
+}
+
+fn add_agent_with(server: &Machine, number: u8, token: &str) {
     install_with(&server.other(number), &format!("SKIFF_URL=https://10.77.0.1:6443 SKIFF_TOKEN={token}"));
     server.wait(&format!("kubectl get node vm{number} | grep ' Ready '"));
 }

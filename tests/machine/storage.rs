@@ -88,6 +88,35 @@ pub fn quota(m: &Machine) {
     m.wait(&format!("umount '{DIR}' && rm /srv/quota.img"));
 }
 
+/// The server stops answering while a pod writes. Its pages can then be neither written back nor freed.
+///
+/// They matter most with `SKIFF_VM_MEMORY=256`.
+pub fn dirty_pages(m: &Machine) {
+    let stuck_pages = "awk '/^nr_(dirty|writeback) / { sum += $2 } END { print sum }' /proc/vmstat";
+    let allowed_pages = "awk '/^nr_dirty_background_threshold / { print $2 }' /proc/vmstat";
+    m.run("head -c 150000 /dev/urandom | base64 >/root/data");
+
+    for (name, source, port) in [("nfs", NFS, 2049), ("iscsi", ISCSI, 3260)] {
+        run_pods(m, &[("writer", source)]);
+        // Opening the file needs the server.
+        let script = "until [ -e /dev/shm/go ]; do sleep 1; done; exec busybox dd if=/dev/zero bs=1M count=48";
+        m.run(&format!("kubectl exec writer -- sh -c 'exec 3>/v/big; (({script}) >&3 &) >/dev/null 2>&1 </dev/null'"));
+        let chain = format!("chain in {{ type filter hook input priority 0; tcp dport {port} drop; }}");
+        m.run(&format!("nft 'table inet dead {{ {chain}; }}' && kubectl exec writer -- touch /dev/shm/go"));
+
+        m.wait("ps -eo stat,args | grep '^D.*busybox dd'");
+        m.wait(&format!("sleep 10 && test $({stuck_pages}) -lt $({allowed_pages})"));
+        m.run(&format!("kubectl create configmap {name} --from-file /root/data"));
+        run_pods(m, &[("beside", "emptyDir: {}")]);
+        m.run("kubectl exec beside -- busybox dd if=/dev/zero of=/v/file bs=1M count=20 conv=fsync");
+        m.run("kubectl get node vm1 | grep ' Ready ' && ! journalctl -u skiff | grep 'does not answer'");
+
+        m.run("nft delete table inet dead");
+        m.wait("! pgrep -f '^busybox dd' && kubectl exec writer -- busybox rm /v/big");
+        m.run("kubectl delete pod writer beside");
+    }
+}
+
 pub fn power_cut(m: &Machine) {
     run_pods(m, &[("nfs", NFS), ("iscsi", &of_claim("iscsi"))]);
     m.run("kubectl exec iscsi -- sh -c 'echo later >>/v/file' && sync && sync");
@@ -113,10 +142,18 @@ pub fn dead_server(m: &Machine) {
     assert_eq!(m.wait("kubectl exec nfs -- cat /v/file"), "nfs");
 }
 
-/// While a pod has the volume mounted.
+/// While a pod has the volume mounted, and a local volume lies among the files of the user.
 pub fn uninstall(m: &Machine) {
-    m.run("kubectl delete pod iscsi");
+    m.run("kubectl delete pod iscsi && mkdir /srv/mine && echo mine >/srv/mine/file");
+    m.run("echo 'default-local-storage-path: /srv/mine' >/etc/skiff/config.yaml && systemctl restart skiff");
+    let spec = "{accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}";
+    m.wait("kubectl get --raw /readyz");
+    apply(m, &format!("apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: local}}\nspec: {spec}"));
+    run_pods(m, &[("local", &of_claim("local"))]);
+    m.run("kubectl exec local -- sh -c 'echo local >/v/file' && test -d /srv/mine/.skiff-volumes");
+
     super::steps::uninstall(m);
+    assert_eq!(m.run("cat /srv/mine/file /srv/mine/pvc-*/file"), "mine\nlocal");
     assert_eq!(m.run("test ! -L /var/lib/kubelet && cat /srv/nfs/file"), "nfs");
 }
 
