@@ -66,7 +66,7 @@ impl Backend for InProcessBackend {
     }
 }
 
-/// For the server's own node and its cache. While the store is left behind, they use the leader, as an agent would.
+/// Serves the server's own node and its cache. While the store is left behind, they use the leader, as an agent would.
 /// Without a leader they get from the local state what an agent gets from its copy.
 pub struct NodeBackend(pub Arc<InProcessBackend>);
 

@@ -26,7 +26,7 @@ const ANSWER_BYTES_MAX: usize = 64;
 /// A receiver that asks for a longer pause is tried again after this one.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-/// Why a request was not delivered.
+/// Says why a request was not delivered.
 #[derive(Debug)]
 pub struct Undelivered {
     message: String,
@@ -37,7 +37,7 @@ pub struct Undelivered {
 pub(crate) enum Cause {
     /// The receiver objects to this body, and may take another.
     Content,
-    /// `Retry-After`
+    /// The receiver has asked for this pause with `Retry-After`.
     Busy(Duration),
     Other,
 }

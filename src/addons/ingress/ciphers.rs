@@ -72,7 +72,7 @@ impl Excluded {
         avoids(&self.suites, negotiated.suite) && avoids(&self.groups, negotiated.group)
     }
 
-    /// Only refuses TLS 1.2, if all of its suites are excluded.
+    /// Refuses TLS 1.2 if all of its suites are excluded, and never TLS 1.3.
     pub fn admits_version(&self, negotiated: Negotiated) -> bool {
         self.suites.len() < SUITES.len() || avoids(&self.suites, negotiated.suite)
     }

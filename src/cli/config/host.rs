@@ -96,7 +96,7 @@ pub struct Locations {
     pub has_data_elsewhere: bool,
 }
 
-/// Also under the names of k3s.
+/// The names that k3s has for these settings count too.
 const PLACES_OF_DATA: [&str; 6] = [
     "default-local-storage-path",
     "etcd-s3-bucket",

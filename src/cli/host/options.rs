@@ -43,7 +43,7 @@ pub enum Linking {
     Force,
 }
 
-/// What a Plan asks for.
+/// A Plan asks for this kind of upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlanStep {
     Download,

@@ -18,7 +18,7 @@ use skiff_base::fs;
 
 /// User name of servers in requests to each other.
 pub const SERVER_USER: &str = "system:skiff:server";
-/// User name of the service proxy of every agent.
+/// The service proxy of every agent has this user name.
 pub const PROXY_USER: &str = "system:kube-proxy";
 
 /// Files that all servers share. Whoever has them controls the cluster.

@@ -27,7 +27,7 @@ pub struct Context {
     /// `None` if no cgroup file system is mounted.
     pub cgroups: Option<Cgroups>,
     pub cgroup_features: CgroupFeatures,
-    /// The device of the data directory.
+    /// The data directory is on this device.
     pub data_device: Option<u64>,
     /// On the disk of the runtime's images.
     pub image_dir: std::path::PathBuf,

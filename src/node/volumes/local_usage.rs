@@ -1,4 +1,4 @@
-//! How much a claim uses whose volume is a directory on a disk with other files. Only a walk through its files tells.
+//! Measures a claim whose volume is a directory on a disk with other files. That takes a walk through its files.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -25,13 +25,13 @@ const GROWS_FOR: Duration = Duration::from_secs(120);
 const GROWTH_DIVISOR: u64 = 10;
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The directory of a claim. Clones share what is known of it.
+/// Names the directory of a claim. Clones share what is known of it.
 #[derive(Clone, Debug)]
 pub struct LocalClaim {
     pub namespace: String,
     pub name: String,
     pub path: PathBuf,
-    /// Held by the thread that walks, so that a hung disk blocks only one.
+    /// The thread that walks holds this, so that a hung disk blocks only one.
     walker: Arc<tokio::sync::Mutex<()>>,
     known: Arc<Mutex<Option<Usage>>>,
 }
@@ -39,11 +39,11 @@ pub struct LocalClaim {
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub size: Size,
-    /// The size of the claim.
+    /// The claim has this size.
     pub capacity_bytes: Option<u64>,
     pub device: u64,
     grown_at: Option<Instant>,
-    /// What the whole disk had used at the walk.
+    /// So much of the whole disk was in use at the walk.
     disk_used_bytes: u64,
     due_at: Instant,
 }
@@ -60,12 +60,12 @@ impl Usage {
         self.capacity_bytes.map_or(0, |capacity| self.size.bytes.saturating_sub(capacity))
     }
 
-    /// Whether the volume has lately had a real share in the growth of its disk.
+    /// Returns whether the volume has lately had a real share in the growth of its disk.
     pub fn is_growing(&self) -> bool {
         self.grown_at.is_some_and(|at| at.elapsed() < GROWS_FOR)
     }
 
-    /// The volume as if it were a file system of its own, which has no more room than `disk`.
+    /// Describes the volume as if it were a file system of its own, which has no more room than `disk`.
     pub(crate) fn as_disk(&self, disk: Disk) -> Disk {
         let capacity_bytes = self.capacity_bytes.unwrap_or(disk.capacity_bytes);
         Disk {
@@ -89,7 +89,7 @@ impl LocalClaim {
         }
     }
 
-    /// The result of the last walk. A volume with a quota or a file system of its own has none.
+    /// Returns the result of the last walk. A volume with a quota or a file system of its own has none.
     pub fn usage(&self) -> Option<Usage> {
         *self.known.lock()
     }
@@ -111,7 +111,7 @@ impl LocalClaim {
         true
     }
 
-    /// Does the same for a mounted claim, whose size the node may read.
+    /// Walks through a mounted claim if that is due, and reads the claim's size.
     pub async fn measure(&self, ctx: &Context, urgency: Urgency) {
         let before = self.usage();
         if !self.walk(urgency).await {

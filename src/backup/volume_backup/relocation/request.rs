@@ -19,9 +19,9 @@ pub struct Request {
     pub object: ObjectRef,
     pub mode: Mode,
     pub claim_name: String,
-    /// Empty to have one chosen.
+    /// If this is empty, the controller chooses.
     pub node_name: String,
-    /// Empty to have one chosen.
+    /// If this is empty, the controller chooses.
     pub node_path: String,
     pub backup_name: String,
     pub status: RelocationStatus,

@@ -8,7 +8,7 @@ views! { Node = "nodes", Lease = "leases.coordination.k8s.io" }
 
 /// With the value `true`, the node keeps its pods while it is unreachable. Nodes cannot set labels with this prefix.
 pub const AUTONOMOUS_LABEL: &str = "node-restriction.kubernetes.io/autonomous";
-/// Upstream's message in the condition `Ready`.
+/// A kubelet puts this into the condition `Ready` during a shutdown, as upstream's does.
 pub const SHUTTING_DOWN: &str = "node is shutting down";
 pub const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
 /// With this value, fail-over has set that taint. Only the pods of the node's lease have ended, and others may run on.

@@ -1,4 +1,4 @@
-//! Which pods leave a failed node before their default toleration has run out, because a second copy does no harm.
+//! Decides which pods leave a failed node before their default toleration has run out, because a second copy does no harm.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use skiff_object::kind::{DEPLOYMENT, REPLICA_SET};
 use skiff_object::view::{Deployment, Node, Pod, SHUTTING_DOWN, Taint, Toleration};
 use skiff_object::{ObjectRef, Quantity, TreePath, quota, sums};
 
-/// What admission gives a pod, unless the administrator has chosen another time.
+/// Admission gives a pod this toleration, unless the administrator has chosen another time.
 const DEFAULT_TOLERATION_SECS: i64 = 300;
 /// The taint comes 40 s after the last heartbeat.
 const UNREACHABLE_WAIT: Duration = Duration::from_secs(20);
 const NOT_READY_WAIT: Duration = Duration::from_secs(45);
 /// When a whole site starts, its first machine must not take the pods of those that boot more slowly.
 const BOOT_LEAD_MAX: Duration = Duration::from_secs(180);
-/// The volumes whose content the next pod gets too, or would lose after any wait.
+/// The next pod gets the content of these volumes too, or would lose it after any wait.
 const DISPOSABLE_VOLUMES: [&str; 6] = ["configMap", "downwardAPI", "emptyDir", "image", "projected", "secret"];
 
 /// Why a pod need not wait for its node.

@@ -1,6 +1,6 @@
 //! Watches the file systems of the node: whether they work, and how full they are.
 //!
-//! A failure of one that every pod needs makes the node NotReady. That of a volume's disk is only reported.
+//! The node becomes NotReady if a disk fails that every pod needs. A failed disk of volumes is only reported.
 
 pub(crate) mod failures;
 mod probe;

@@ -14,7 +14,7 @@ use skiff_pod::spec::{Container, NodePod};
 use skiff_pod::totals;
 use skiff_pod::totals::whole;
 
-/// A pod that writes nothing but a short log has no more.
+/// A pod that writes nothing but a short log stays below this.
 const NEGLIGIBLE_BYTES: u64 = 1 << 20;
 const NEGLIGIBLE_INODES: u64 = 100;
 

@@ -1,4 +1,4 @@
-//! When the first log will be due for rotation, from how fast each one has grown. Pure.
+//! Predicts when the first log will be due for rotation, from how fast each one has grown. Pure.
 
 use std::collections::HashMap;
 use std::time::Duration;

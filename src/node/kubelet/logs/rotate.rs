@@ -13,7 +13,7 @@ use skiff_base::beneath::Dir;
 use skiff_base::health::Fault;
 
 const PERIOD: Duration = Duration::from_secs(10);
-/// The pause for the fastest writer.
+/// Even the fastest writer is not looked at more often.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Nothing is known of the pace of a new container, so its log is looked at after this time.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);

@@ -46,7 +46,7 @@ pub struct Facts {
     /// Another cluster on this machine may use VXLAN while this one has a single node.
     pub has_tunnel: bool,
     /// The links to the machine's own network. Such a bridge or VPN carries strangers, not guests of this machine.
-    /// `None` until the kernel has named them.
+    /// This is `None` until the kernel has named the uplinks.
     pub uplinks: Option<BTreeSet<String>>,
     /// Somebody else wants this machine to forward between its networks.
     pub is_router: bool,

@@ -11,7 +11,7 @@ use crate::containerd::store::Store;
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 /// Other pulls may begin when no byte has arrived for so long.
 const TURN_LASTS: Duration = Duration::from_secs(30);
-/// As in containerd 1.7.
+/// containerd 1.7 gives a download up after the same time.
 const DOWNLOAD_STALL_MAX: Duration = Duration::from_secs(300);
 /// Neither the wait for a manifest nor the unpacking of layers shows progress, and a card takes long to unpack.
 const SILENCE_MAX: Duration = Duration::from_secs(1_800);

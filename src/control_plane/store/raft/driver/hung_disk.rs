@@ -1,4 +1,4 @@
-//! A write of the log that does not end. Nothing can cancel it, so the server reports it and lets the others go on.
+//! Handles a write of the log that does not end. Nothing can cancel it, so the server reports it and lets the others go on.
 
 use super::Driver;
 use crate::Health;
