@@ -58,6 +58,7 @@ class Disk:
         run("mount", "-o", "remount,abort", self.path)
 
     def freeze(self) -> None:
+        assert self.path.is_mount()
         run("fsfreeze", "--freeze", self.path)
         self.is_frozen = True
 

@@ -12,6 +12,8 @@ own_disk() {
 
 # A process that waits for a frozen file system cannot be killed. The second mount outlasts a power cut of the host.
 hang_disk() {
+  # Any other directory would freeze the disk of the machine that runs the checks.
+  [[ $(findmnt -n -o SOURCE --mountpoint "$1") = /dev/loop* ]] || broken "$1 is no disk of the lab"
   mkdir -p "$D/hung"; mount --bind "$1" "$D/hung"
   trap 'thaw; clean_up' EXIT; trap exit INT TERM
   fsfreeze --freeze "$D/hung" || broken "cannot freeze"
