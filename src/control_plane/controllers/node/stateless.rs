@@ -87,12 +87,20 @@ fn fits(snap: &Snapshot, pod: &ObjectView<Pod>, place: &ObjectView<Node>) -> boo
     })
 }
 
-/// A node lists an image without a digest if no registry has given it.
+/// Returns the names of the pod's images that no registry has given to this node. It lists no digest for their repository.
+///
+/// The status may name any tag of an image, so all of them count.
 fn unpulled_images(pod: &ObjectView<Pod>, node: &Node) -> Vec<String> {
     let pod = pod.object().tree();
     let containers = pod.items("status.containerStatuses").iter().chain(pod.items("status.initContainerStatuses"));
-    let is_unpulled = |name: &&str| names_of(node, name).is_some_and(|names| names.iter().all(|it| !it.contains('@')));
-    containers.map(|container| container.text("image")).filter(is_unpulled).map(str::to_owned).collect()
+
+    let mut unpulled = Vec::new();
+    for names in containers.filter_map(|container| names_of(node, container.text("image"))) {
+        let pulled = Vec::from_iter(names.iter().filter_map(|name| Some(name.split_once('@')?.0)));
+        let is_pulled = |tag: &str| tag.rsplit_once(':').is_some_and(|(repository, _)| pulled.contains(&repository));
+        unpulled.extend(names.iter().filter(|name| !name.contains('@') && !is_pulled(name)).cloned());
+    }
+    unpulled
 }
 
 fn names_of<'a>(node: &'a Node, image: &str) -> Option<&'a [String]> {

@@ -75,6 +75,13 @@ fn a_pod_stays_if_its_successor_could_not_start() {
         ..Case::default()
     }));
 
+    // The pod's spec may have the tag that only its own node knows.
+    let other_nodes = format!("{HEALTHY} {imported}");
+    for names in [r#""app:1","twin:1""#, r#""app@sha256:0","app:1","twin:1""#] {
+        let node = format!(r#"status.images=[{{"names":[{names}]}}]"#);
+        assert!(!is_evicted(Case { pod, node: &node, other_nodes: Some(&other_nodes), ..Case::default() }), "{names}");
+    }
+
     let pod = r#"spec.containers=[{"ports":[{"hostPort":80}]}]"#;
     let with_sibling = format!("{HEALTHY}\npod web-1-b owner=web-1 node=n2");
     assert!(is_evicted(Case { pod, ..Case::default() }));
