@@ -102,14 +102,17 @@ async fn read(links: Links) -> Result<Survey, NetlinkError> {
 
     let of_message = |message| Some(default_routes_in(&message)).filter(|routes| !routes.is_empty());
     let default_routes = links.pick_routes(of_message).await?.into_iter().flatten().collect();
-    let default_links = links.pick_routes(|message| default_link_in(&message)).await?;
+    let default_links = links.pick_routes(|message| default_links_in(&message)).await?.concat();
     Ok(Survey { addresses, default_routes, default_links })
 }
 
-fn default_link_in(message: &RouteMessage) -> Option<u32> {
-    let is_default = message.header.kind == RouteType::Unicast && message.header.destination_prefix_length <= 1;
+fn default_links_in(message: &RouteMessage) -> Option<Vec<u32>> {
+    if message.header.kind != RouteType::Unicast || message.header.destination_prefix_length > 1 {
+        return None;
+    }
     message.attributes.iter().find_map(|attribute| match attribute {
-        RouteAttribute::Oif(link) if is_default => Some(*link),
+        RouteAttribute::Oif(link) => Some(vec![*link]),
+        RouteAttribute::MultiPath(hops) => Some(hops.iter().map(|hop| hop.interface_index).collect()),
         _ => None,
     })
 }

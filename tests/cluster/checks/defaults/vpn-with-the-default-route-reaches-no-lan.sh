@@ -20,4 +20,5 @@ END
 is "from a VPN beside the default route" 1 "$(forwarded)"
 on 1 ip route replace default via 198.19.7.9; is "with 'default via ADDRESS'" 0 "$(forwarded)"
 on 1 ip route replace default dev vpn0; is "with 'default dev vpn0'" 0 "$(forwarded)"
+on 1 ip route replace default nexthop dev vpn0 nexthop dev eth0; is "with two next hops" 0 "$(forwarded)"
 tally
