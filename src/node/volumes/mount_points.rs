@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::volume_dir::{base_of, id_of, if_exists};
 
 /// This folder is in the kubelet's directory. Each file has the mount point of a volume's disk.
-const DIR: &str = "volume-mount-points";
+pub(crate) const DIR: &str = "volume-mount-points";
 
 /// Records the disk of the directory at `path`, if that exists. Writes only after a change.
 ///

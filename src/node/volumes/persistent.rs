@@ -40,9 +40,10 @@ pub async fn set_up(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<Mou
     }
 
     let mounted = by_type(ctx, pod, wanted).await?;
+    let source = wanted.source.clone();
     let state = ctx.paths.kubelet.clone();
     Ok(Scope::blocking(move || {
-        writeback::limit(&mounted, &state);
+        writeback::limit(&mounted, &source, &state);
         mounted
     })
     .await)

@@ -6,11 +6,16 @@ use std::path::{Path, PathBuf};
 use crate::closed::sweep;
 use crate::context::Context;
 use crate::local_usage::LocalClaim;
-use crate::old_directories;
+use crate::{mount_points, old_directories};
 use skiff_base::service::Scope;
 
 /// Each path stands for the directory of that name, and for those beside it that have a volume's usual name.
 pub struct Provisioned(Vec<PathBuf>);
+
+/// Returns whether the node has a volume on any of its disks, mounted or not. Blocks.
+pub fn has_any(state: &Path) -> bool {
+    state.join(mount_points::DIR).read_dir().is_ok_and(|mut records| records.next().is_some())
+}
 
 impl Provisioned {
     /// Touches only the kubelet's directory. Records that cannot be read are reported by the sweep.
@@ -36,12 +41,25 @@ impl Provisioned {
     }
 }
 
-/// The usual name is `VOLUME_NAMESPACE_CLAIM`. The usual `pathPattern` ends in `NAMESPACE/CLAIM`.
+/// The usual name ends in `_NAMESPACE_CLAIM`. The usual `pathPattern` ends in `NAMESPACE/CLAIM`.
 fn claim_at(path: &Path) -> LocalClaim {
     let mut components = path.iter().rev().map(OsStr::to_string_lossy);
     let name = components.next().unwrap_or_default();
     match name.split('_').collect::<Vec<_>>()[..] {
-        [_, namespace, claim] => LocalClaim::new(namespace, claim, path),
+        [_, .., namespace, claim] => LocalClaim::new(namespace, claim, path),
         _ => LocalClaim::new(&components.next().unwrap_or_default(), &name, path),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_named_after_its_claim() {
+        for path in ["/s/pvc-1_shop_orders", "/s/pvc-1_moved_shop_orders", "/s/shop/orders"] {
+            let claim = claim_at(path.as_ref());
+            assert_eq!([claim.namespace, claim.name], ["shop", "orders"], "{path}");
+        }
     }
 }

@@ -8,25 +8,28 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::MountedVolume;
+use crate::wanted::Source;
 use skiff_base::mounts;
 
 const SHARE_PERCENT: &str = "10";
 const UNLIMITED_PERCENT: &str = "100";
 
 /// `state` is the kubelet's directory. The volume works without the limit, so a failure is only logged.
-pub(crate) fn limit(volume: &MountedVolume, state: &Path) {
-    if let Err(error) = try_limit(volume, state) {
+pub(crate) fn limit(volume: &MountedVolume, source: &Source, state: &Path) {
+    if let Err(error) = try_limit(volume, source, state) {
         tracing::debug!(%error, path = %volume.path.display(), "cannot limit the dirty pages of a volume");
     }
 }
 
-fn try_limit(volume: &MountedVolume, state: &Path) -> io::Result<()> {
+fn try_limit(volume: &MountedVolume, source: &Source, state: &Path) -> io::Result<()> {
     let device = if volume.is_device {
         Some(mounts::device_number(volume.path.metadata()?.rdev()))
     } else {
         let Some(path) = crate::mounts::real(&volume.path)? else { return Ok(()) };
         device_to_limit(&mounts::read()?, &path, &state.canonicalize()?)
     };
+    let is_local = matches!(source, Source::HostPath { .. } | Source::Local { .. });
+    let device = device.filter(|device| !(is_local && is_disk(device)));
     let Some(settings) = device.and_then(|device| settings_of(&device)) else { return Ok(()) };
 
     // The administrator may have chosen another share, and FUSE has its own.
@@ -41,9 +44,13 @@ fn try_limit(volume: &MountedVolume, state: &Path) -> io::Result<()> {
 /// A disk that is also mounted outside of `state` is one of the host's own, and keeps its speed.
 fn device_to_limit(table: &str, path: &Path, state: &Path) -> Option<String> {
     let device = mounts::containing(table, path)?.device;
-    let is_disk = !device.starts_with("0:");
     let is_of_host = mounts::parse(table).any(|mount| mount.device == device && !mount.point.starts_with(state));
-    (!is_disk || !is_of_host).then(|| device.to_owned())
+    (!is_disk(device) || !is_of_host).then(|| device.to_owned())
+}
+
+/// A share has no block device, and gets a number that begins with zero.
+fn is_disk(device: &str) -> bool {
+    !device.starts_with("0:")
 }
 
 /// A partition has the settings of its disk, which other partitions share. It gets no limit, and neither does tmpfs.
