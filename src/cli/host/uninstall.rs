@@ -93,6 +93,7 @@ fn has_volumes_or_snapshots(locations: &Locations) -> bool {
     let has_entries = |folder: &Path| !entries(&locations.data_dir.join(folder)).is_empty();
     locations.has_data_elsewhere
         || has_entries(Folder::Storage.path())
+        || skiff_volumes::provisioned::has_any(&Paths::of(&locations.data_dir).kubelet)
         || has_entries(&Folder::Server.path().join("snapshots"))
 }
 

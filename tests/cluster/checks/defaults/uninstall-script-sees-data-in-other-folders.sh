@@ -15,4 +15,10 @@ done
 start --default-local-storage-path /mnt/disk || exit
 put /mnt/disk/pvc-01234567-89ab-cdef-0123-456789abcdef_default_db/rows
 is "with a volume on a second disk" "1 .*add --yes.*" "$(said skiff-uninstall.sh)"
+/new/skiff uninstall --yes >/dev/null 2>&1
+
+# Only the node's record tells of a volume whose place the ConfigMap local-path-config names.
+start || exit
+put $data/agent/kubelet/volume-mount-points/record
+is "with a volume that only the node has recorded" "1 .*add --yes.*" "$(said skiff-uninstall.sh)"
 END
