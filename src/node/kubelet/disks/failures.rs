@@ -21,7 +21,7 @@ use skiff_volumes::provisioned::Provisioned;
 
 const NODE_PERIOD: Duration = Duration::from_secs(5);
 const VOLUME_PERIOD: Duration = Duration::from_secs(30);
-/// A busy card delays a probe for longer, but completes other requests meanwhile.
+/// A busy card delays a probe for longer, but completes other writes meanwhile.
 const STANDSTILL_MAX: Duration = Duration::from_secs(15);
 /// This limit applies to a file system without one block device, such as btrfs, whose progress is not known.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ struct Watched {
 struct Pending {
     probe: BoxFuture<'static, (io::Result<()>, Option<u64>)>,
     since: Instant,
-    /// The device had completed so many requests at that time, and none since.
+    /// The device had completed so many writes at that time, and none since.
     progress: (Option<u64>, Instant),
 }
 
@@ -135,7 +135,7 @@ impl Watched {
             return;
         }
 
-        let count = self.device.and_then(probe::completed_requests);
+        let count = self.device.and_then(probe::completed_writes);
         if count != pending.progress.0 {
             pending.progress = (count, Instant::now());
         }
@@ -153,7 +153,7 @@ impl Watched {
         Pending {
             probe: Scope::blocking(move || (probe(&dir), probe::device_of(&dir))).boxed(),
             since: now,
-            progress: (self.device.and_then(probe::completed_requests), now),
+            progress: (self.device.and_then(probe::completed_writes), now),
         }
     }
 

@@ -36,11 +36,12 @@ pub fn device_of(dir: &Path) -> Option<u64> {
     Some(dir.metadata().ok()?.dev())
 }
 
-/// Counts the reads and writes that a block device has completed. It does not block.
-pub fn completed_requests(device: u64) -> Option<u64> {
+/// Counts the writes that a block device has completed. It does not block.
+///
+/// Reads are no sign of progress, since they go on while a file system is stuck or a card takes no writes.
+pub fn completed_writes(device: u64) -> Option<u64> {
     let stat = fs::read_to_string(format!("/sys/dev/block/{}/stat", mounts::device_number(device))).ok()?;
-    let [reads, _, _, _, writes, ..] = stat.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-    Some(reads.parse::<u64>().ok()? + writes.parse::<u64>().ok()?)
+    stat.split_whitespace().nth(4)?.parse().ok()
 }
 
 /// Only these errors say that the file system has failed. A full one is a matter for eviction.

@@ -15,6 +15,9 @@ within 90 has_left first 4; echo "the pod has left the read-only disk after $((S
 is "the pod of the read-only disk" 'n[123]' "$(places first)"
 is "the status" yes "$(works "problems | grep 'disk /dev/loop.* refuses writes'")"
 
+# Reads go on, and must not pass for progress.
+head -c 4096 /dev/urandom >$D/$hung/read
+background 0 sh -c "while sleep 1; do dd if=$D/$hung/read of=/dev/null iflag=direct,noatime status=none; done"
 k cordon n$hung >/dev/null; hang_disk $D/$hung; began=$SECONDS
 within 100 has_left second $hung; echo "the pod has left the hung disk after $((SECONDS - began)) s"
 is "the pod of the hung disk" 'n[123]' "$(has_left second $hung)"
