@@ -170,6 +170,7 @@ async fn supervise(
     let exit = Scope::blocking(move || launch.run_to_end());
 
     let mut output = Output::default();
+    let mut interrupted_at: Option<Instant> = None;
     {
         let take = |output: &mut Output, line: &str| {
             let line = hide(&hide(line, &secret), &password);
@@ -178,7 +179,6 @@ async fn supervise(
         let mut served = pin!(relay.clone().serve(listener));
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut interrupted_at: Option<Instant> = None;
 
         while stdout.is_open || stderr.is_open {
             // Errors are read before requests are served, so that no snapshot overtakes them.
@@ -218,8 +218,11 @@ async fn supervise(
 
     let exit = exit.await;
     relay.release_locks().await;
+    let exit = exit?;
     let traffic = relay.traffic();
-    verdict(operation, &exit?, &output, traffic.cause()).map_err(|error| match &traffic.missing_pack {
+    // A restic that the watchdog or the kernel kills breaks off its upload, which is no failure of the destination.
+    let backend_cause = traffic.cause().filter(|_| !exit.is_killed() || interrupted_at.is_some());
+    verdict(operation, &exit, &output, backend_cause).map_err(|error| match &traffic.missing_pack {
         Some(pack) => Error::Damaged(format!("the pack {pack} is missing")),
         None => error,
     })?;
@@ -259,7 +262,7 @@ fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Op
         (Operation::Backup, Some(error)) => Error::Unreadable(error),
         (Operation::Restore, Some(error)) => Error::Unwritable(error),
         _ if code == Some(jail::FAILED.into()) => Error::Jail(output.text()),
-        _ if exit.status.signal() == Some(Signal::KILL.as_raw()) => Error::Killed,
+        _ if exit.is_killed() => Error::Killed,
         _ if output.text().is_empty() => Error::Failed(exit.status.to_string()),
         _ => match output.error() {
             // restic reports a tree that it cannot cache as an error of the repository.
@@ -267,6 +270,12 @@ fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Op
             error => error,
         },
     })
+}
+
+impl Exit {
+    fn is_killed(&self) -> bool {
+        self.status.signal() == Some(Signal::KILL.as_raw())
+    }
 }
 
 impl Launch {
