@@ -8,7 +8,8 @@ filled data n1 note; head -c 12M /dev/urandom >"$(directory_of data)/blob"
 restic() { pgrep -P "$(pid)" -f 'restic backup'; }
 
 request VolumeBackup one "claimName: data"
-within 90 '[ "$(field volumebackup/one .status.progress.bytesDone)" -gt 1000000 ]' || broken "nothing is uploaded: $(field volumebackup/one .status)"
+# The status tells the progress too seldom, but the destination has the beginning of the pack.
+within 90 '[ "$(du -sk $D/backups | cut -f1)" -gt 1500 ]' || broken "nothing is uploaded: $(field volumebackup/one .status)"
 # With its pipes held open, skiff sees the end of the upload before that of the process.
 victim=$(restic) || broken "restic has ended"
 exec 7>"/proc/$victim/fd/2"; kill -9 "$victim"; sleep 4; exec 7>&-
