@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use skiff_base::service::Scope;
+use skiff_harness::wait;
 
 use super::ledger::Ledger;
 use super::server::{Began, Machine};
@@ -26,13 +27,13 @@ async fn writes_on_one_server_survive_power_cuts() {
             disk.cut_after(operations);
         }
         machine.start();
-        if machine.begun().await == Began::Cut {
+        machine.begun().await;
+        machine.disk.lock().spare();
+        if machine.is_dead() {
             at_start += 1;
         } else {
             in_writing += 1;
             ledger.check(&machine.client()).await;
-            let operations = machine.disk.lock().below(400);
-            machine.disk.lock().cut_after(operations);
             cut_under_writers(&mut machine, &ledger, round).await;
         }
         machine.stop();
@@ -51,15 +52,26 @@ async fn writes_on_one_server_survive_power_cuts() {
     assert_eq!(machine.begun().await, Began::Ready);
     ledger.check(&machine.client()).await;
     println!("after the last cut: none of {} writes lost, no human was needed", ledger.acknowledged());
-    assert!(ledger.acknowledged() > cuts, "too few writes succeeded");
+    assert!(in_writing > 0, "every cut fell into a start");
 }
 
 async fn cut_under_writers(machine: &mut Machine, ledger: &Ledger, round: u64) {
     let (client, stop) = (machine.client(), Scope::root("writers"));
+    let acknowledged_before = ledger.acknowledged();
     let mut writing: Vec<_> = (0..WRITERS)
         .map(|writer| tokio::spawn(ledger.clone().write(vec![client.clone()], writer, round, stop.clone())))
         .collect();
     writing.push(tokio::spawn(ledger.clone().tidy(client, round, stop.clone())));
+
+    // On a busy machine, the server's own writes after its start would use up the operations before any writer is answered.
+    let has_progress = async || {
+        let acknowledged = ledger.acknowledged() - acknowledged_before;
+        if acknowledged >= WRITERS as u64 { Ok(()) } else { Err(format!("{acknowledged} are acknowledged")) }
+    };
+    wait::DEFAULT.every_ms(5).until_ok("the first writes", has_progress).await;
+    let operations = machine.disk.lock().below(400);
+    machine.disk.lock().cut_after(operations);
+
     let deadline = Instant::now() + READY_MAX;
     while !machine.is_dead() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(5)).await;
