@@ -25,7 +25,6 @@ use skiff_cluster::join;
 use skiff_cluster::join::agent::{AgentCredentials, Disowned};
 use skiff_cluster::settings::AgentSettings;
 use skiff_config::components::{COREDNS, Components};
-use skiff_config::images::ClusterImages;
 use skiff_config::{AgentConfig, addresses};
 use skiff_host::notify;
 use skiff_host::ranges::{Cluster, Reservation};
@@ -36,6 +35,7 @@ use skiff_object::{Kind, User};
 use skiff_offline::{self as offline, Uplink};
 use skiff_security::pki::PROXY_USER;
 use skiff_security::pki::node_client;
+use skiff_site_settings::{Follower, Servers};
 use skiff_tunnel::{self as tunnel, ServerPool};
 use skiff_volume_gateway::AgentGateway;
 
@@ -131,6 +131,12 @@ async fn start(
     ranges.take(&config.data_dir, &joined.network, Cluster::Existing).await?;
     let pool = joined.credentials.backend.clone();
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);
+    let servers = Servers::OfAgent { pool: pool.clone(), user: node_user.name.clone() };
+    let (machine, own) = (config.machine.clone(), config.own_values.clone());
+    let mut shared = Follower::new(servers, machine, own, config.memory.as_ref(), config.shared.clone());
+    if !joined.is_offline {
+        shared.wait_for_first().await;
+    }
     let storage = offline_copy::storage(config).unwrap_or_else(|error| {
         tracing::error!("{error:#}; without the key of the offline copy, pods need a server to start");
         NO_OFFLINE_KEY.raise("", "");
@@ -202,7 +208,8 @@ async fn start(
     let setup = node::Setup {
         process: skiff_status::Process::of_agent(config),
         data_dir: config.data_dir.clone(),
-        node: ClusterImages::from(joined.images).apply(config.node.clone()),
+        node: config.node.clone(),
+        shared: shared.start(root),
         network: joined.network,
         components,
         control_plane: false,

@@ -13,16 +13,16 @@ use super::backend::LocalBackend;
 use super::dns;
 use super::local_storage::{Kubelets, LocalNodes};
 use super::packaged::PackagedControllers;
-use super::server::Server;
+use super::server::{Server, backups};
 use super::signing::TokenSigner;
 use skiff_apiserver::Api;
-use skiff_backup::repositories::{Repositories, VolumeBackupConfig};
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
 use skiff_cluster::cluster::{PeerClient, failover_obstacle};
 use skiff_config::components::{COREDNS, LOCAL_STORAGE};
+use skiff_config::shared::{Area, Shared};
 use skiff_controllers::CONTROLLERS;
 use skiff_controllers::node::failover::Setting;
 use skiff_controllers::runtime::{self, Settings, SignerRef};
@@ -31,6 +31,7 @@ use skiff_object::User;
 use skiff_object::kind::SERVICE;
 use skiff_object::view::Reference;
 use skiff_scheduler as scheduler;
+use skiff_site_settings::{Current, restarting};
 use skiff_store::{Role, Store};
 use skiff_volume_backup::{self as volume_backup, Backups};
 
@@ -50,12 +51,11 @@ pub struct ControllerManager {
     pub packaged: PackagedControllers,
     /// If it is enabled.
     pub storage_path: Option<String>,
-    /// With `--volume-backups`.
-    pub volume_backups: Option<(Arc<Repositories>, VolumeBackupConfig)>,
+    pub shared: Current,
+    pub backups: backups::Current,
     pub restic_cache_dir: PathBuf,
     pub has_dns: bool,
-    /// With `--failover`, which depends on the members.
-    pub failover: Option<PeerClient>,
+    pub peer_client: PeerClient,
 }
 
 impl ControllerManager {
@@ -80,15 +80,16 @@ impl ControllerManager {
             },
             run_controllers: config.run_controllers,
             scheduler: config.run_scheduler.then(|| config.scheduler.clone()),
-            packaged: PackagedControllers::of(config, server.peer_client.clone()),
+            packaged: PackagedControllers::of(config, server.settings.current(), server.peer_client.clone()),
             storage_path: config
                 .components
                 .has(&LOCAL_STORAGE)
                 .then(|| config.local_storage_path.display().to_string()),
-            volume_backups: server.repositories.clone().zip(config.volume_backups.clone()),
+            shared: server.settings.current(),
+            backups: server.backups.clone(),
             restic_cache_dir: config.data_dir.join("restic-cache"),
             has_dns: config.components.has(&COREDNS),
-            failover: config.failures.failover.then(|| server.peer_client.clone()),
+            peer_client: server.peer_client.clone(),
         }
     }
 
@@ -128,16 +129,14 @@ impl ControllerManager {
             let client = self.client(user, "kube-controller-manager", term);
             let recorder =
                 EventRecorder::start(scope, client.clone(), self.clock.clone(), "kube-controller-manager", "");
-            let failover = self.failover.clone().map(|peers| follow_failover(scope, self.api.store.clone(), peers));
-            let settings = Settings { failover, ..self.settings.clone() };
-            runtime::start(scope, &self.cache, &client, &recorder, settings, CONTROLLERS);
+            self.start_controllers(scope, client.clone(), recorder.clone());
             autoscaler::start(scope, &self.cache, &client, &recorder);
             self.report_allocation_faults(&recorder);
             if self.has_dns {
                 dns::watch(scope, &self.cache, &recorder);
             }
             if let Some(path) = &self.storage_path {
-                self.start_local_storage(scope, &client, &recorder, path);
+                self.start_local_storage(scope, client.clone(), recorder.clone(), path.clone());
             }
             self.packaged.start(scope, &self.cache, &client, &recorder);
         }
@@ -149,19 +148,44 @@ impl ControllerManager {
         }
     }
 
-    fn start_local_storage(&self, scope: &Scope, client: &Client, recorder: &EventRecorder, path: &str) {
-        let backups = self.volume_backups.clone();
-        let ctx = Arc::new(volume_backup::Context {
-            cache: self.cache.clone(),
-            client: client.acting_as(User::service_account("kube-system", volume_backup::ACCOUNT)),
-            recorder: recorder.reporting_as(volume_backup::ACCOUNT),
-            kubelets: Arc::new(Kubelets(self.api.clone())),
-            backups: backups
-                .map(|(repositories, config)| Backups::new(repositories, config, self.restic_cache_dir.clone())),
-            default_path: path.into(),
+    fn start_controllers(&self, scope: &Scope, client: Client, recorder: EventRecorder) {
+        let (cache, fixed) = (self.cache.clone(), self.settings.clone());
+        let (store, peers) = (self.api.store.clone(), self.peer_client.clone());
+        let used = |shared: &Shared| shared.values.only(&[Area::Failover, Area::LoadBalancer]);
+
+        restarting(scope, "controllers", self.shared.clone(), used, move |scope, shared| {
+            let mut settings = fixed.clone();
+            settings.failover = shared.failover.then(|| follow_failover(scope, store.clone(), peers.clone()));
+            if let Some(load_balancer) = &mut settings.load_balancer {
+                load_balancer.pools.clone_from(&shared.load_balancer.servicelb_pool);
+                load_balancer.control_plane_vips.clone_from(&shared.load_balancer.control_plane_vip);
+            }
+            runtime::start(scope, &cache, &client, &recorder, settings, CONTROLLERS);
         });
-        volume_backup::start(scope, &ctx);
-        local_path::start(scope, &self.cache, client, recorder, Arc::new(LocalNodes(ctx)), path);
+    }
+
+    fn start_local_storage(&self, scope: &Scope, client: Client, recorder: EventRecorder, path: String) {
+        let (api, cache, cache_dir) = (self.api.clone(), self.cache.clone(), self.restic_cache_dir.clone());
+        restarting(
+            scope,
+            "local storage",
+            self.backups.backups.clone(),
+            backups::Backups::values,
+            move |scope, now| {
+                let backups = now.repositories.clone().zip(now.shared.volume_backups.clone());
+                let ctx = Arc::new(volume_backup::Context {
+                    cache: cache.clone(),
+                    client: client.acting_as(User::service_account("kube-system", volume_backup::ACCOUNT)),
+                    recorder: recorder.reporting_as(volume_backup::ACCOUNT),
+                    kubelets: Arc::new(Kubelets(api.clone())),
+                    backups: backups
+                        .map(|(repositories, config)| Backups::new(repositories, config, cache_dir.clone())),
+                    default_path: path.as_str().into(),
+                });
+                volume_backup::start(scope, &ctx);
+                local_path::start(scope, &cache, &client, &recorder, Arc::new(LocalNodes(ctx)), &path);
+            },
+        );
     }
 
     /// Once for each leader is enough: the API stores no such Service, and its ranges change with a restart.

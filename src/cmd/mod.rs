@@ -54,6 +54,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
         Command::Server(flags) => run_server(*flags, args),
         Command::Agent(flags) => run_agent(*flags),
         Command::Status(flags) => return small_runtime()?.block_on(skiff_status::run(flags)),
+        Command::Config(flags) => small_runtime()?.block_on(skiff_site_settings::command::run(flags)),
         Command::Host(command) => return Ok(skiff_host::run(command)),
         Command::Version(flags) => help::print_version(flags.output),
         Command::Completion { shell } => help::print_completion(shell),

@@ -21,6 +21,7 @@ use skiff_base::service::Scope;
 use skiff_base::telemetry::LogSettings;
 use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
+use skiff_config::shared::{Area, Shared};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_cri::paths::Paths;
 use skiff_kubelet::config::{Config, ServingTls, Taint};
@@ -35,8 +36,10 @@ use skiff_object::User;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
 use skiff_runtime::defaults::Defaults;
+use skiff_runtime::images::context::ImageSources;
 use skiff_sandbox::Children;
 use skiff_security::dynamic_certificate::DynamicCertificate;
+use skiff_site_settings::{Current, restarting};
 
 const NETWORK_RETRY: Duration = Duration::from_secs(2);
 /// Time without a pod CIDR after which the node reports a problem.
@@ -47,7 +50,7 @@ const STRAY_SWEEP: Backoff = Backoff::new(Duration::from_millis(500), Duration::
 static LOGGING_DISABLED: Fault = Fault::warning(
     "LoggingDisabled",
     "no logs are forwarded, because the servers have `--disable logging`",
-    "Remove that setting or this node's `--log-forward-url`, and restart skiff.",
+    "Remove that setting and restart skiff, or remove `log-forward-url`.",
 );
 
 /// Dependencies and configuration of a node.
@@ -55,6 +58,7 @@ pub struct Setup {
     pub process: skiff_status::Process,
     pub data_dir: PathBuf,
     pub node: NodeConfig,
+    pub shared: Current,
     pub network: NetworkConfig,
     pub components: Components,
     pub control_plane: bool,
@@ -140,7 +144,7 @@ impl Setup {
             gate,
             missing_directories,
         };
-        let shutdown = skiff_kubelet::start(scope, self.kubelet(problems), shared);
+        let shutdown = skiff_kubelet::start(scope, self.kubelet(scope, problems), shared);
         let proxies = plan.proxies(&self.ips.borrow());
         proxy::start(
             scope,
@@ -246,16 +250,29 @@ impl Setup {
         }
     }
 
-    fn logging(&self) -> Option<skiff_kubelet::logs::history::Config> {
+    fn logging(&self, scope: &Scope) -> Option<skiff_kubelet::logs::history::Config> {
         let is_enabled = self.components.has(&LOGGING);
-        if !is_enabled && self.node.logging.destination.is_some() {
-            tracing::warn!("--log-forward-url has no effect: the servers have --disable logging");
-            LOGGING_DISABLED.raise("", "");
-        }
-        is_enabled.then(|| self.node.logging.clone())
+        let of_logs = |shared: &Shared| shared.values.filtered(is_of_logs);
+        let destination = restarting(scope, "log destination", self.shared.clone(), of_logs, move |_, shared| {
+            let is_in_vain = !is_enabled && shared.log_destination.is_some();
+            if is_in_vain {
+                tracing::warn!("--log-forward-url has no effect: the servers have --disable logging");
+            }
+            LOGGING_DISABLED.set("", is_in_vain.then_some(""));
+            shared.log_destination.clone()
+        });
+        is_enabled.then(|| skiff_kubelet::logs::history::Config { limits: self.node.log_history, destination })
     }
 
-    fn kubelet(&self, problems: Problems) -> Config {
+    fn images(&self, scope: &Scope) -> ImageSources {
+        let of_images = |shared: &Shared| shared.values.only(&[Area::Node]).filtered(|name| !is_of_logs(name));
+        ImageSources(restarting(scope, "registries", self.shared.clone(), of_images, |_, it| {
+            Arc::new(it.images.clone())
+        }))
+    }
+
+    fn kubelet(&self, scope: &Scope, problems: Problems) -> Config {
+        let images = self.images(scope);
         let node = &self.node;
         let address = node.kubelet_address.unwrap_or_else(|| everywhere(&self.ips.borrow()));
         Config {
@@ -273,9 +290,9 @@ impl Setup {
             cluster_domain: self.network.cluster_domain.clone(),
             runtime_endpoint: node.runtime_endpoint.as_deref().map(socket_path),
             default_runtime: node.default_runtime,
-            pause_image: node.pause_image.clone(),
-            images: node.images.clone(),
-            logging: self.logging(),
+            pause_image: node.pause_image.clone().map(|image| config::images::in_registry(&images.now(), image)),
+            images,
+            logging: self.logging(scope),
             listen: SocketAddr::new(address, node.kubelet_port),
             connection_limits: node.containment.connection_limits(),
             tls: ServingTls {
@@ -579,6 +596,10 @@ async fn until_done<T, E: std::error::Error + 'static, F: Future<Output = Result
         }
         tokio::time::sleep(NETWORK_RETRY).await;
     }
+}
+
+fn is_of_logs(setting: &str) -> bool {
+    setting.starts_with("log-forward")
 }
 
 fn taint(taint: &config::values::NodeTaint) -> Taint {

@@ -10,6 +10,7 @@ use skiff_config::ServerConfig;
 use skiff_config::components::{
     Component, Components, GATEWAY_API, HELM_CONTROLLER, LOCAL_STORAGE, SERVICELB, TRAEFIK, UPGRADE_CONTROLLER,
 };
+use skiff_config::shared::{Area, Shared};
 use skiff_controllers::addons::definitions::Definitions;
 use skiff_controllers::helm;
 use skiff_controllers::runtime::{self, Settings};
@@ -17,6 +18,7 @@ use skiff_ingress as ingress;
 use skiff_ingress::controller::{Certificates, LoadBalancer, Neighbours};
 use skiff_object::User;
 use skiff_object::view::gateway;
+use skiff_site_settings::{Current, restarting};
 use skiff_upgrade as upgrade;
 use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 
@@ -58,7 +60,7 @@ const PROXY_VARIABLES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "ht
 pub struct PackagedControllers {
     components: Components,
     cluster_domain: String,
-    certificates: Option<Arc<skiff_acme::Settings>>,
+    shared: Current,
     load_balancer: LoadBalancer,
     helm: helm::JobSettings,
     upgrade_command: upgrade::UpgradeCommand,
@@ -66,7 +68,7 @@ pub struct PackagedControllers {
 }
 
 impl PackagedControllers {
-    pub fn of(config: &ServerConfig, peer_client: PeerClient) -> Self {
+    pub fn of(config: &ServerConfig, shared: Current, peer_client: PeerClient) -> Self {
         let (image, proxy_variables) = (config.helm_job_image.clone(), proxy_variables(config));
         // A cloud charges for each load balancer, and sends to node ports, which the ingress does not have.
         let has_other = !config.components.has(&SERVICELB) && !config.node.cloud.is_external;
@@ -74,7 +76,7 @@ impl PackagedControllers {
             load_balancer: if has_other { LoadBalancer::Other } else { LoadBalancer::BuiltIn },
             components: config.components.clone(),
             cluster_domain: config.network.cluster_domain.clone(),
-            certificates: config.certificates.clone(),
+            shared,
             helm: helm::JobSettings { image, api_port: config.port, proxy_variables },
             upgrade_command: config.node.upgrade_command.clone(),
             peer_client,
@@ -89,12 +91,7 @@ impl PackagedControllers {
             }
         }
         if self.components.has(&TRAEFIK) {
-            let certificates = if self.certificates.is_some() { Certificates::On } else { Certificates::Off };
-            let neighbours = Neighbours { certificates, load_balancer: self.load_balancer };
-            ingress::controller::start(scope, cache, client, recorder, &self.cluster_domain, neighbours);
-        }
-        if let Some(settings) = &self.certificates {
-            skiff_acme::start(scope, cache, client, recorder, settings.clone());
+            self.start_ingress(scope, cache.clone(), client.clone(), recorder.clone());
         }
         if self.components.has(&UPGRADE_CONTROLLER) {
             let servers = server_liveness::follow(scope, cache.clone(), self.peer_client.clone());
@@ -104,6 +101,19 @@ impl PackagedControllers {
             let settings = Settings { helm: self.helm.clone(), ..Settings::default() };
             runtime::start(scope, cache, client, recorder, settings, &[&helm::CONTROLLER]);
         }
+    }
+
+    fn start_ingress(&self, scope: &Scope, cache: Arc<Cache>, client: Client, recorder: EventRecorder) {
+        let (domain, load_balancer) = (self.cluster_domain.clone(), self.load_balancer);
+        let of_certificates = |shared: &Shared| shared.values.only(&[Area::Certificates]);
+        restarting(scope, "ingress", self.shared.clone(), of_certificates, move |scope, shared| {
+            let certificates = if shared.certificates.is_some() { Certificates::On } else { Certificates::Off };
+            let neighbours = Neighbours { certificates, load_balancer };
+            ingress::controller::start(scope, &cache, &client, &recorder, &domain, neighbours);
+            if let Some(settings) = &shared.certificates {
+                skiff_acme::start(scope, &cache, &client, &recorder, settings.clone());
+            }
+        });
     }
 }
 

@@ -14,13 +14,17 @@ use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Client, EventRecorder, ObjectEvent};
 use skiff_cluster::cluster::PeerClient;
+use skiff_cluster::identities;
+use skiff_cluster::settings::MemberSettings;
 use skiff_config::ServerConfig;
 use skiff_config::addresses;
+use skiff_config::shared::Shared;
 use skiff_network::lb::{self, OnStop, Peers};
 use skiff_object::Timestamp;
 use skiff_object::view::Reference;
 use skiff_object::view::servicelb::{self, Obstacle, Obstacles};
 use skiff_security::pki::Pki;
+use skiff_site_settings::{Current, restarting};
 use skiff_store::{Health, Role, Store};
 
 /// How long an unhealthy server keeps the virtual IP: an election should not move it.
@@ -30,24 +34,30 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Makes this server a candidate for `--control-plane-vip` while it has a leader and a working store.
 pub fn hold_vip(scope: &Scope, server: &Server, client: Client) {
-    let config = &server.config;
-    let ips: BTreeSet<IpAddr> = config.load_balancer.control_plane_vip.iter().copied().collect();
-    if ips.is_empty() {
-        return;
-    }
+    let (name, fitness) = (server.config.node.name.clone(), server.settings.fitness().clone());
+    let (store, peer_client, clock) = (server.api.store.clone(), server.peer_client.clone(), server.clock.clone());
+    let of_vip = |shared: &Shared| shared.values.filtered(|name| name == "control-plane-vip");
 
-    let (wanted, receiver) = watch::channel(BTreeSet::new());
-    let peers = watch::Sender::new(servers(&server.peer_client));
-    let obstacles = lb::start(scope, &config.node.name, receiver, peers.subscribe(), OnStop::Release);
+    restarting(scope, "virtual IP", server.settings.current(), of_vip, move |scope, shared| {
+        let all = shared.load_balancer.control_plane_vip.iter().copied();
+        let ips: BTreeSet<IpAddr> = all.filter(|ip| fitness.check_virtual_ip(*ip).is_ok()).collect();
+        if ips.is_empty() {
+            return;
+        }
 
-    let store = server.api.store.clone();
-    scope.supervise("control plane VIP", move || follow_health(store.clone(), ips.clone(), wanted.clone()));
-    scope.supervise_with("candidates for the VIP", (server.peer_client.clone(), peers), |(peer_client, peers)| {
-        Box::pin(follow_servers(peer_client, peers))
-    });
-    let recorder = EventRecorder::start(scope, client, server.clock.clone(), "skiff", &config.node.name);
-    scope.supervise_with("conflicts of the VIP", (recorder, obstacles), |(recorder, obstacles)| {
-        Box::pin(record_conflicts(recorder, obstacles))
+        let (wanted, receiver) = watch::channel(BTreeSet::new());
+        let peers = watch::Sender::new(servers(&peer_client));
+        let obstacles = lb::start(scope, &name, receiver, peers.subscribe(), OnStop::Release);
+
+        let store = store.clone();
+        scope.supervise("control plane VIP", move || follow_health(store.clone(), ips.clone(), wanted.clone()));
+        scope.supervise_with("candidates for the VIP", (peer_client.clone(), peers), |(peer_client, peers)| {
+            Box::pin(follow_servers(peer_client, peers))
+        });
+        let recorder = EventRecorder::start(scope, client.clone(), clock.clone(), "skiff", &name);
+        scope.supervise_with("conflicts of the VIP", (recorder, obstacles), |(recorder, obstacles)| {
+            Box::pin(record_conflicts(recorder, obstacles))
+        });
     });
 }
 
@@ -150,32 +160,65 @@ pub fn api_shortcut(scope: &Scope, config: &ServerConfig) -> watch::Receiver<Opt
     }
 }
 
-/// When the machine's address changes, puts the new one into the serving certificate and advertises it. Configured
-/// addresses are constant.
-pub fn follow(scope: &Scope, config: &ServerConfig, pki: Arc<Pki>, peers: PeerClient, clock: ClockRef) {
-    if config.has_fixed_address || config.node.has_fixed_ips || !config.bind_address.is_unspecified() {
-        return;
-    }
-    let ips = addresses::follow(scope, &config.node, &config.network.cluster_cidrs);
-    let (first, port, sans) = (config.advertise_address, config.port, skiff_cluster::identities::sans(&config.into()));
-    let primary = config.network.cluster_cidrs.first().map(|cidr| cidr.addr());
-    scope.supervise("server address", move || {
-        let (mut ips, sans, pki, peers, clock) = (ips.clone(), sans.clone(), pki.clone(), peers.clone(), clock.clone());
-        async move {
-            while ips.changed().await.is_ok() {
-                let current = ips.borrow_and_update().clone();
-                // At its start, the server may not have had an address of the cluster's family yet.
-                let mut families = Some(first).filter(|ip| !ip.is_loopback()).into_iter().chain(primary);
-                let ip = families.find_map(|family| current.iter().find(|ip| ip.is_ipv4() == family.is_ipv4()));
-                let Some(ip) = ip else { continue };
-                let added = current.iter().map(ToString::to_string).filter(|ip| !sans.contains(ip));
-                pki.serving.set_sans(sans.iter().cloned().chain(added).collect());
-                let (pki, now) = (pki.clone(), Timestamp::from_nanos(clock.wall_nanos()).as_secs());
-                let renewed = Scope::blocking(move || pki.serving.renew_if_due(now)).await;
-                renewed.map_err(|error| format!("cannot issue a certificate for {ip}: {}", ErrorChain(&error)))?;
-                peers.advertise(SocketAddr::new(*ip, port));
+/// Keeps the serving certificate level with the machine's addresses and the virtual IPs, and advertises a new address.
+/// Configured addresses are constant.
+pub fn follow(scope: &Scope, server: &Server) {
+    let config = &server.config;
+    let is_fixed = config.has_fixed_address || config.node.has_fixed_ips || !config.bind_address.is_unspecified();
+    let ips = (!is_fixed).then(|| addresses::follow(scope, &config.node, &config.network.cluster_cidrs));
+
+    // At its start, the server may not have had an address of the cluster's family yet.
+    let first = Some(config.advertise_address).filter(|ip| !ip.is_loopback());
+    let names = ServingNames {
+        families: first.into_iter().chain(config.network.cluster_cidrs.first().map(|cidr| cidr.addr())).collect(),
+        member: Arc::new(config.into()),
+        ips: ips.unwrap_or_else(|| watch::channel(Vec::new()).1),
+        shared: server.settings.current(),
+        port: config.port,
+        pki: server.pki.clone(),
+        peers: server.peer_client.clone(),
+        clock: server.clock.clone(),
+    };
+    scope.supervise("server address", move || names.clone().follow());
+}
+
+#[derive(Clone)]
+struct ServingNames {
+    /// The advertised address is of the first of these families that the machine has.
+    families: Vec<IpAddr>,
+    member: Arc<MemberSettings>,
+    ips: watch::Receiver<Vec<IpAddr>>,
+    shared: Current,
+    port: u16,
+    pki: Arc<Pki>,
+    peers: PeerClient,
+    clock: ClockRef,
+}
+
+impl ServingNames {
+    async fn follow(mut self) -> Result<(), String> {
+        let mut has_moved = self.ips.has_changed().unwrap_or(false);
+        loop {
+            let current = self.ips.borrow_and_update().clone();
+            let virtual_ips = self.shared.borrow_and_update().load_balancer.control_plane_vip.clone();
+            let sans = identities::sans_with(&self.member, &virtual_ips);
+            let added = current.iter().map(ToString::to_string).filter(|ip| !sans.contains(ip));
+            self.pki.serving.set_sans(sans.iter().cloned().chain(added).collect());
+
+            let (pki, now) = (self.pki.clone(), Timestamp::from_nanos(self.clock.wall_nanos()).as_secs());
+            let renewed = Scope::blocking(move || pki.serving.renew_if_due(now)).await;
+            renewed.map_err(|error| format!("cannot issue a certificate for new addresses: {}", ErrorChain(&error)))?;
+            self.peers.advertise_names(sans);
+
+            let ip = self.families.iter().find_map(|family| current.iter().find(|ip| ip.is_ipv4() == family.is_ipv4()));
+            if let Some(ip) = ip.filter(|_| has_moved) {
+                self.peers.advertise(SocketAddr::new(*ip, self.port));
             }
-            Ok::<(), String>(())
+            tokio::select! {
+                Ok(()) = self.ips.changed() => has_moved = true,
+                Ok(()) = self.shared.changed() => (),
+                else => std::future::pending().await,
+            }
         }
-    });
+    }
 }

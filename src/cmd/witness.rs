@@ -17,6 +17,7 @@ use skiff_cluster::encryption::{self, Encryption};
 use skiff_config::ServerConfig;
 use skiff_host::notify;
 use skiff_security::tls;
+use skiff_site_settings::{Follower, Servers};
 use skiff_store::{LogLimits, NetworkRef, Options, RingLimits, Store};
 
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -106,6 +107,9 @@ async fn start(root: &Scope, mut config: ServerConfig) -> Result<Store> {
     if store.is_outside() {
         cluster::join_members(&peer_client, &store, seed).await?;
     }
-    skiff_status::monitor_witness(&http, &config, store.clone(), &peer_client, pki)?;
+    let servers = Servers::OfWitness(peer_client.clone());
+    let (machine, own) = (config.machine.clone(), config.own_values.clone());
+    let shared = Follower::new(servers, machine, own, config.memory.as_ref(), config.shared.clone()).start(&http);
+    skiff_status::monitor_witness(&http, &config, store.clone(), &peer_client, pki, shared);
     Ok(store)
 }

@@ -161,7 +161,7 @@ pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
         let cause = verdict.map(|it| it.text("message")).or(events.first().map(|it| it.message.as_str()));
         let message = format!("it has no external address. {}", cause.unwrap_or_default());
         let remedy = match verdict.map(|it| it.text("reason")) {
-            Some("AllocationFailed") => "Correct the Service's request, or `--servicelb-pool` on all servers.",
+            Some("AllocationFailed") => "Correct the Service's request, or `--servicelb-pool` with `skiff config set`.",
             _ => "Choose ports that no other LoadBalancer or the ingress uses, or check the load balancer.",
         };
         Some(Problem::new("NoExternalAddress", service, &message, remedy))
@@ -176,7 +176,7 @@ fn of_pool_address(service: &ObjectRef, tree: &Tree) -> Option<Problem> {
             "Give that machine another address, or take the address out of `--servicelb-pool`."
         }
         servicelb::POOL_MISSING => {
-            "Start all servers with the same `--servicelb-pool`, or give the Service another pool."
+            "Add the address to `--servicelb-pool` with `skiff config set`, or give the Service another pool."
         }
         _ => "Give `--servicelb-pool` unused addresses of the nodes' network, or let a node of that network serve it.",
     };

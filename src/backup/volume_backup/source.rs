@@ -26,7 +26,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FindError {
-    #[error("backups of volumes have no destination: start the servers with --volume-backups")]
+    #[error("backups of volumes have no destination: set --volume-backups with `skiff config set`")]
     NotConfigured,
     #[error("VolumeBackup {0:?} does not exist")]
     Missing(String),

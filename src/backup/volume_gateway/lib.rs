@@ -25,13 +25,18 @@ pub use node::{AgentGateway, LocalGateway};
 
 /// Marks the answers of a repository. A server without the route may say 404 too, which must not mean "no such file".
 const ANSWERED: &str = "x-skiff-repository";
+const NO_DESTINATION: &str = "volume backups have no destination: run `skiff config set volume-backups=DESTINATION`";
+
+/// Returns the repositories at the present destination, or `None` without `--volume-backups`.
+pub type CurrentRepositories = Arc<dyn Fn() -> Option<Arc<Repositories>> + Send + Sync>;
+
 #[derive(Clone)]
 struct RepositoryServer {
     api: Arc<Api>,
-    repositories: Arc<Repositories>,
+    repositories: CurrentRepositories,
 }
 
-pub fn routes(api: Arc<Api>, repositories: Arc<Repositories>) -> Router {
+pub fn routes(api: Arc<Api>, repositories: CurrentRepositories) -> Router {
     let path = format!("{REPOSITORIES_PATH}/{{*path}}");
     Router::new().route(&path, any(serve)).with_state(RepositoryServer { api, repositories })
 }
@@ -51,7 +56,8 @@ async fn serve(
         node.ok_or_else(|| Status::new(Reason::Forbidden, "only nodes of this cluster may use this endpoint"))?;
 
     let request = http::Request::from_parts(head, body.map_err(io::Error::other).boxed_unsync());
-    let mut response = server.repositories.serve(node, request).await;
+    let repositories = (server.repositories)().ok_or_else(|| Status::new(Reason::NotFound, NO_DESTINATION))?;
+    let mut response = repositories.serve(node, request).await;
     response.headers_mut().insert(ANSWERED, HeaderValue::from_static("1"));
     Ok(response.map(Body::new))
 }

@@ -9,8 +9,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
 
-use super::ANSWERED;
-use skiff_backup::repositories::Repositories;
+use super::{ANSWERED, CurrentRepositories, NO_DESTINATION};
 use skiff_client::remote::{Endpoint, RemoteBackend, StreamBody};
 use skiff_restic::{Body, Gateway};
 use skiff_tunnel::ServerPool;
@@ -19,8 +18,7 @@ use skiff_volume_api::jobs::TICKET_HEADER;
 
 pub struct LocalGateway {
     pub node: String,
-    /// `None` without `--volume-backups`.
-    pub repositories: Option<Arc<Repositories>>,
+    pub repositories: CurrentRepositories,
 }
 
 /// Tries one server after the other. An upload can be sent only once: restic repeats it, and then it goes to the next.
@@ -33,8 +31,8 @@ pub struct AgentGateway {
 impl Gateway for LocalGateway {
     fn send(&self, request: Request<Body>) -> BoxFuture<'_, io::Result<Response<Body>>> {
         Box::pin(async move {
-            let missing = || io::Error::other(format!("set --volume-backups on server {} too", self.node));
-            Ok(self.repositories.as_ref().ok_or_else(missing)?.serve(&self.node, request).await)
+            let repositories = (self.repositories)().ok_or_else(|| io::Error::other(NO_DESTINATION))?;
+            Ok(repositories.serve(&self.node, request).await)
         })
     }
 }
@@ -123,7 +121,7 @@ async fn ask(
 
     if !response.headers().contains_key(ANSWERED) {
         return Err(io::Error::other(format!(
-            "server {} serves no volume backups to this node ({}): set --volume-backups there",
+            "server {} serves no volume backups to this node ({}): see `skiff config show volume-backups`",
             server.authority(),
             response.status()
         )));

@@ -1,10 +1,11 @@
 //! Flags for the certificates of Ingresses and Gateways.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
+use crate::shared::Content;
 use skiff_acme::{AccountBinding, AcmeSettings, DnsProvider, Settings};
 use skiff_object::names::is_dns1123_subdomain;
 
@@ -21,13 +22,13 @@ pub struct AcmeFlags {
     acme_directory: Option<String>,
     /// CA certificates that verify the ACME server [default: those of the system]
     #[arg(long, value_name = "FILE", env = "SKIFF_ACME_CA_FILE")]
-    acme_ca_file: Option<PathBuf>,
+    acme_ca_file: Option<Content>,
     /// Key ID of an external account binding
     #[arg(long, value_name = "ID", env = "SKIFF_ACME_EAB_KEY_ID")]
     acme_eab_key_id: Option<String>,
     /// File that contains the HMAC key of that binding in base64
     #[arg(long, value_name = "FILE", env = "SKIFF_ACME_EAB_KEY_FILE")]
-    acme_eab_key_file: Option<PathBuf>,
+    acme_eab_key_file: Option<Content>,
     /// Domains in which ACME certificates are allowed [default: all]
     #[arg(long, value_name = "DOMAIN", env = "SKIFF_ACME_DOMAINS", value_delimiter = ',', value_parser = domain)]
     acme_domains: Vec<String>,
@@ -49,7 +50,7 @@ pub struct AcmeFlags {
     acme_dns_tsig_algorithm: String,
     /// File that contains the TSIG secret in base64
     #[arg(long, value_name = "FILE", env = "SKIFF_ACME_DNS_TSIG_SECRET_FILE")]
-    acme_dns_tsig_secret_file: Option<PathBuf>,
+    acme_dns_tsig_secret_file: Option<Content>,
     /// Program that adds and removes the TXT records of DNS-01
     #[arg(long, value_name = "FILE", env = "SKIFF_ACME_DNS_HOOK")]
     acme_dns_hook: Option<PathBuf>,
@@ -81,7 +82,7 @@ impl AcmeFlags {
         let is_https = directory.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some("https"));
         ensure!(is_https, "--acme-directory {directory}: expected an https URL");
 
-        let ca_pem = self.acme_ca_file.as_deref().map(|path| read("--acme-ca-file", path)).transpose()?;
+        let ca_pem = self.acme_ca_file.as_ref().map(|file| file.read("--acme-ca-file")).transpose()?;
         if let Some(pem) = &ca_pem {
             let has_certificate = skiff_security::tls::certificates(pem).is_ok_and(|all| !all.is_empty());
             ensure!(has_certificate, "--acme-ca-file: expected certificates in PEM format");
@@ -89,8 +90,8 @@ impl AcmeFlags {
 
         let binding = match (&self.acme_eab_key_id, &self.acme_eab_key_file) {
             (None, None) => None,
-            (Some(id), Some(path)) => {
-                let key = read("--acme-eab-key-file", path)?;
+            (Some(id), Some(file)) => {
+                let key = file.read("--acme-eab-key-file")?;
                 Some(AccountBinding::new(id, &key).context("--acme-eab-key-file: expected a key in base64")?)
             }
             _ => bail!("--acme-eab-key-id and --acme-eab-key-file require each other"),
@@ -121,20 +122,16 @@ impl AcmeFlags {
                 Ok(Some(DnsProvider::Hook(program.clone())))
             }
             (Some(server), None) => {
-                let (Some(name), Some(path)) = (&self.acme_dns_tsig_name, &self.acme_dns_tsig_secret_file) else {
+                let (Some(name), Some(file)) = (&self.acme_dns_tsig_name, &self.acme_dns_tsig_secret_file) else {
                     bail!("--acme-dns-server requires --acme-dns-tsig-name and --acme-dns-tsig-secret-file");
                 };
-                let secret = read("--acme-dns-tsig-secret-file", path)?;
+                let secret = file.read("--acme-dns-tsig-secret-file")?;
                 let zone = self.acme_dns_zone.as_deref();
                 let provider = DnsProvider::rfc2136(server, zone, name, &self.acme_dns_tsig_algorithm, secret.trim());
                 Ok(Some(provider.context("cannot use --acme-dns-server")?))
             }
         }
     }
-}
-
-fn read(flag: &str, path: &Path) -> Result<String> {
-    skiff_base::text::read(path).with_context(|| format!("cannot read {flag} {}", path.display()))
 }
 
 fn domain(text: &str) -> Result<String, &'static str> {
@@ -151,12 +148,12 @@ mod tests {
 
     #[test]
     fn one_setting_turns_certificates_on() {
-        assert!(server_of("--disable traefik").unwrap().certificates.is_none());
+        assert!(server_of("--disable traefik").unwrap().shared.certificates.is_none());
 
-        let settings = server_of("--acme-email=admin@example.com").unwrap().certificates.unwrap();
+        let settings = server_of("--acme-email=admin@example.com").unwrap().shared.certificates.clone().unwrap();
         assert_eq!(settings.acme.as_ref().unwrap().directory, super::LETS_ENCRYPT);
 
-        let settings = server_of("--local-ca-domains=Home.Arpa.,lan").unwrap().certificates.unwrap();
+        let settings = server_of("--local-ca-domains=Home.Arpa.,lan").unwrap().shared.certificates.clone().unwrap();
         assert!(settings.acme.is_none());
         assert_eq!(settings.local_domains, ["home.arpa", "lan"]);
     }

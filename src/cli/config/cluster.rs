@@ -4,22 +4,21 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::components::Components;
-use crate::images::ClusterImages;
 use crate::{AgentConfig, NodeConfig, ServerConfig, node_name, ranges};
 use skiff_cluster::dialer::OwnNode;
-use skiff_cluster::join::InheritedImages;
 use skiff_cluster::kubeconfig::Kubeconfig;
 use skiff_cluster::settings::{AgentSettings, MemberSettings};
 
 impl From<&ServerConfig> for MemberSettings {
     fn from(config: &ServerConfig) -> Self {
         let own = config.node.ips.iter().chain([&config.advertise_address, &config.bind_address]);
-        let addresses = own.filter(|ip| !ip.is_unspecified()).chain(&config.load_balancer.control_plane_vip);
+        let addresses = own.filter(|ip| !ip.is_unspecified());
 
         Self {
             data_dir: config.data_dir.clone(),
             name: config.node.name.clone(),
             own_sans: addresses.map(ToString::to_string).chain(config.tls_sans.iter().cloned()).collect(),
+            virtual_ips: config.shared.load_balancer.control_plane_vip.clone(),
             server: config.server.clone(),
             token: config.token.clone(),
             network: config.network.clone(),
@@ -69,16 +68,4 @@ pub fn own_kubelet(node: &NodeConfig) -> SocketAddr {
 /// The names of the disabled components, which a server sends to its agents.
 pub fn disabled_names(components: &Components) -> BTreeSet<String> {
     components.disabled.clone()
-}
-
-impl From<ClusterImages> for InheritedImages {
-    fn from(images: ClusterImages) -> Self {
-        images.0
-    }
-}
-
-impl From<InheritedImages> for ClusterImages {
-    fn from(images: InheritedImages) -> Self {
-        Self(images)
-    }
 }

@@ -31,6 +31,8 @@ pub enum Command {
     Agent(Box<AgentFlags>),
     /// Show the state of this machine and its cluster, and each problem with its remedy
     Status(crate::status::StatusFlags),
+    /// Show and change the settings that all machines of the cluster share
+    Config(crate::change::ConfigFlags),
     /// Print the token for joining servers and agents, and manage bootstrap tokens
     Token(TokensFlags),
     /// Open the dashboard in a browser

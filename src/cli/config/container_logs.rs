@@ -1,14 +1,13 @@
 //! The flags for keeping and forwarding container logs.
 
-use std::path::PathBuf;
-
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use http::{HeaderName, HeaderValue};
 
+use super::shared::Content;
 use super::values::{DurationValue, SecretText};
 use skiff_kubelet::logs::forward::Destination;
-use skiff_kubelet::logs::history::{Config, Limits};
+use skiff_kubelet::logs::history::Limits;
 use skiff_object::Quantity;
 
 #[derive(Debug, Args)]
@@ -20,6 +19,11 @@ pub struct ContainerLogFlags {
     /// Disk space for these logs [default: 256Mi, at most 5% of the file system]
     #[arg(long, value_name = "SIZE", env = "SKIFF_LOG_HISTORY_MAX_SIZE", value_parser = size)]
     pub log_history_max_size: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Container logs")]
+pub struct LogForwardFlags {
     /// Forward container logs: http:// or https:// for OTLP; syslog+tcp://, syslog+tls:// or syslog+udp://
     #[arg(long, value_name = "URL", env = "SKIFF_LOG_FORWARD_URL")]
     pub log_forward_url: Option<String>,
@@ -28,23 +32,23 @@ pub struct ContainerLogFlags {
     pub log_forward_header: Vec<SecretText>,
     /// CA certificate of the receiver [default: the system's]
     #[arg(long, value_name = "FILE", env = "SKIFF_LOG_FORWARD_CA_FILE")]
-    pub log_forward_ca_file: Option<PathBuf>,
+    pub log_forward_ca_file: Option<Content>,
 }
 
 impl ContainerLogFlags {
-    pub fn read(&self) -> Result<Config> {
-        let limits = Limits { age: self.log_history_max_age.0, bytes: self.log_history_max_size };
-        Ok(Config { limits, destination: self.destination()? })
+    pub fn read(&self) -> Limits {
+        Limits { age: self.log_history_max_age.0, bytes: self.log_history_max_size }
     }
+}
 
-    fn destination(&self) -> Result<Option<Destination>> {
+impl LogForwardFlags {
+    pub(crate) fn read(&self) -> Result<Option<Destination>> {
         let Some(url) = &self.log_forward_url else {
             let is_unset = self.log_forward_header.is_empty() && self.log_forward_ca_file.is_none();
             ensure!(is_unset, "--log-forward-header and --log-forward-ca-file need --log-forward-url");
             return Ok(None);
         };
-        let ca = self.log_forward_ca_file.as_deref().map(super::file::read_limited).transpose();
-        let ca = ca.context("cannot read --log-forward-ca-file")?;
+        let ca = self.log_forward_ca_file.as_ref().map(|file| file.read("--log-forward-ca-file")).transpose()?;
         let headers = self.log_forward_header.iter().map(|text| header(&text.0)).collect::<Option<_>>();
         let headers = headers.context("invalid --log-forward-header: expected NAME=VALUE")?;
         Destination::new(url, headers, ca).map(Some).map_err(|why| anyhow!("cannot use --log-forward-url: {why}"))

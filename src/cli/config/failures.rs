@@ -12,10 +12,15 @@ use skiff_apiserver::admission::TolerationSeconds;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Node failures")]
-pub struct FailureFlags {
+pub struct FailoverFlag {
     /// Start the pods of a dead machine elsewhere, after fencing it; needs three votes
     #[arg(long, env = "SKIFF_FAILOVER")]
     pub failover: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Node failures")]
+pub struct FailureFlags {
     /// Time without a heartbeat after which a node is unreachable
     #[arg(long, value_name = "DURATION", env = "SKIFF_NODE_MONITOR_GRACE_PERIOD", default_value = "40s", value_parser = period)]
     pub node_monitor_grace_period: DurationValue,
@@ -68,10 +73,6 @@ impl FailureFlags {
                 interval * 3 / 2
             );
         }
-        ensure!(
-            !(self.failover && given::has(given, "datastore-endpoint")),
-            "--failover needs three votes, and skiff cannot count those of --datastore-endpoint"
-        );
         Ok(())
     }
 }

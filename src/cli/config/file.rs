@@ -19,7 +19,9 @@ use skiff_base::text;
 use skiff_object::codec::yaml::located::{Node, Problem, Value};
 
 /// Maximum size of a file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
+/// `skiff restore` of 0.5 has left this drop-in. The files that a user has written outrank it.
+const LEFT_BY_RESTORE: &str = "00-restored-site.yaml";
 
 /// Values by flag name.
 pub type Settings = BTreeMap<String, Vec<String>>;
@@ -56,23 +58,39 @@ pub fn read(file: &Path, must_exist: bool) -> Result<Settings> {
     Ok(Files::read(&Cli::command(), file, must_exist)?.settings)
 }
 
+/// Reads one text, which has come from `path`. The result also has the unknown keys.
+pub(crate) fn parse(path: &Path, text: &str) -> Result<Settings> {
+    let mut files = Files::default();
+    files.add(&flags_of(&Cli::command()), path, text).map_err(|problem| anyhow!("{}: {problem}", path.display()))?;
+    Ok(files.settings)
+}
+
+fn flags_of(cli: &Command) -> Vec<&Arg> {
+    let roles = ["server", "agent"].into_iter().filter_map(|role| cli.find_subcommand(role));
+    roles.flat_map(Command::get_arguments).filter(|arg| arg.get_id() != "config").collect()
+}
+
 impl Files {
     pub fn read(cli: &Command, file: &Path, must_exist: bool) -> Result<Self> {
-        let roles = ["server", "agent"].into_iter().filter_map(|role| cli.find_subcommand(role));
-        let flags: Vec<&Arg> = roles.flat_map(Command::get_arguments).filter(|arg| arg.get_id() != "config").collect();
+        let flags = flags_of(cli);
         let drop_ins = drop_ins(file)?;
 
         let mut files = Self::default();
         let mut add = |path: &Path, text: &str| {
             files.add(&flags, path, text).map_err(|problem| anyhow!("{}: {problem}", path.display()))
         };
+        let read = |path: &Path| read_limited(path).with_context(|| format!("cannot read {}", path.display()));
+        let (earlier, later): (Vec<_>, Vec<_>) = drop_ins.iter().partition(|path| path.ends_with(LEFT_BY_RESTORE));
+        for path in earlier {
+            add(path, &read(path)?)?;
+        }
         match read_limited(file) {
             Ok(text) => add(file, &text)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound && (!must_exist || !drop_ins.is_empty()) => (),
             Err(error) => return Err(error).with_context(|| format!("cannot read --config {}", file.display())),
         }
-        for path in &drop_ins {
-            add(path, &read_limited(path).with_context(|| format!("cannot read {}", path.display()))?)?;
+        for path in later {
+            add(path, &read(path)?)?;
         }
         Ok(files)
     }

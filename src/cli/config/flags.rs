@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use ipnet::IpNet;
 
 use super::EncryptionConfig;
-use super::snapshots::{BackupFlags, S3Flags, SnapshotDirFlag};
+use super::snapshots::{S3Flags, SnapshotDirFlag};
 use super::values::{
     BootstrapGroup, BootstrapToken, DnsName, DurationValue, EtcdPrefix, EtcdUrl, FileMode, GroupId, NodeLabel,
     NodeTaint, PortRange, RuntimeHandler, RuntimeSource, SecretText, ServerUrl, Ttl, election_timeout,
@@ -38,9 +38,9 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub mask_sizes: super::node_lifecycle::MaskSizeFlags,
     #[command(flatten)]
-    pub load_balancer: super::load_balancer::LoadBalancerFlags,
-    #[command(flatten)]
-    pub alerts: super::alerts::AlertFlags,
+    pub shared: super::shared::ServerSharedFlags,
+    #[command(flatten, next_help_heading = "Snapshots")]
+    pub snapshots: SnapshotDirFlag,
     #[command(flatten)]
     pub failures: super::failures::FailureFlags,
     #[command(flatten)]
@@ -62,13 +62,9 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub encryption: EncryptionFlags,
     #[command(flatten)]
-    pub backup: BackupFlags,
-    #[command(flatten)]
-    pub volume_backups: super::volume_backups::VolumeBackupFlags,
-    #[command(flatten)]
-    pub acme: super::acme::AcmeFlags,
-    #[command(flatten)]
     pub node: NodeFlags,
+    #[command(flatten)]
+    pub shared_by_nodes: super::shared::NodeSharedFlags,
     #[arg(skip)]
     pub(crate) sources: super::Sources,
 }
@@ -81,6 +77,8 @@ pub struct AgentFlags {
     pub join: JoinFlags,
     #[command(flatten)]
     pub node: NodeFlags,
+    #[command(flatten)]
+    pub shared_by_nodes: super::shared::NodeSharedFlags,
     #[command(flatten)]
     pub offline: super::offline::OfflineFlags,
     #[arg(skip)]
@@ -664,8 +662,6 @@ pub struct NodeFlags {
     pub resources: super::resources::ResourceFlags,
     #[command(flatten)]
     pub kubelet: super::kubelet::KubeletFlags,
-    #[command(flatten)]
-    pub images: super::images::ImageFlags,
     #[command(flatten)]
     pub container_logs: super::container_logs::ContainerLogFlags,
     #[command(flatten)]

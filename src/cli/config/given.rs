@@ -3,7 +3,7 @@
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
-const REDACTED: &str = "(redacted)";
+pub(crate) const REDACTED: &str = "(redacted)";
 
 /// `name=value` for each flag of the subcommand that the command line, a variable or a file sets.
 pub(crate) fn settings(cli: &Command, matches: &ArgMatches) -> Vec<String> {
@@ -27,10 +27,15 @@ pub(crate) fn has(settings: &[String], flag: &str) -> bool {
 }
 
 fn shown(arg: &Arg, value: &str) -> String {
-    // By name too, so that a new flag is safe although nobody has marked it.
-    let name = arg.get_long().unwrap_or_default();
-    let is_secret = ["token", "key", "secret", "password", "header"].iter().any(|word| name.ends_with(word));
-    if is_secret || super::secrets::is_secret(arg) {
+    match super::secrets::is_secret(arg) {
+        true => REDACTED.to_owned(),
+        false => without_secrets(arg.get_long().unwrap_or_default(), value),
+    }
+}
+
+/// Hides what looks secret in the value of a flag that nobody has marked as secret.
+pub(crate) fn without_secrets(name: &str, value: &str) -> String {
+    if ["token", "key", "secret", "password", "header"].iter().any(|word| name.ends_with(word)) {
         return REDACTED.to_owned();
     }
 

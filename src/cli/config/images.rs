@@ -1,18 +1,19 @@
 //! The flags that say where a node gets images.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
-use serde::{Deserialize, Serialize};
 
-use super::NodeConfig;
-use skiff_cluster::join::InheritedImages;
+use crate::file::{Settings, read_limited};
+use crate::shared::Content;
 use skiff_runtime::images::auth;
-use skiff_runtime::images::context::ImageSources;
+use skiff_runtime::images::context::ImageSettings;
 use skiff_runtime::registries::{self, Registries};
 
+const REGISTRIES_FLAG: &str = "private-registry";
 const REGISTRIES_FILE: &str = "/etc/skiff/registries.yaml";
 
 #[derive(Debug, Args)]
@@ -20,78 +21,68 @@ const REGISTRIES_FILE: &str = "/etc/skiff/registries.yaml";
 pub struct ImageFlags {
     /// Mirrors, rewrites, TLS settings and credentials of registries [default: /etc/skiff/registries.yaml]
     #[arg(long, value_name = "FILE", env = "SKIFF_PRIVATE_REGISTRY")]
-    pub private_registry: Option<PathBuf>,
+    pub private_registry: Option<Content>,
     /// Do not fall back to a registry when its mirrors fail
     #[arg(long, env = "SKIFF_DISABLE_DEFAULT_REGISTRY_ENDPOINT")]
     pub disable_default_registry_endpoint: bool,
-    /// Registry of a --pause-image that names none. Imported images also get a name in it. Agents inherit it
+    /// Registry of a --pause-image that names none. Imported images also get a name in it
     #[arg(long, value_name = "HOST[:PORT]", env = "SKIFF_SYSTEM_DEFAULT_REGISTRY", value_parser = registry)]
     pub system_default_registry: Option<String>,
-    /// Share images with the other nodes that have this flag. Agents inherit it from the server
+    /// Let nodes copy images from each other before they ask a registry
     #[arg(long, env = "SKIFF_EMBEDDED_REGISTRY")]
     pub embedded_registry: bool,
 }
 
 impl ImageFlags {
-    /// `registries.yaml` applies only to a containerd that skiff starts.
-    pub fn read(&self, runs_containerd: bool, warnings: &mut Vec<String>) -> Result<ImageSources> {
-        let mut registries = if runs_containerd { self.registries(warnings)? } else { Registries::default() };
-        registries.mirrors_only = self.disable_default_registry_endpoint;
-        let default_registry = self.system_default_registry.clone();
-        Ok(ImageSources { registries, default_registry, has_peers: self.embedded_registry })
-    }
+    /// Decides which `registries.yaml` this machine has, if any, and names it in the flags and in `written`.
+    pub(crate) fn find_file(&mut self, runs_containerd: bool, written: &mut Settings, warnings: &mut Vec<String>) {
+        let is_named = written.remove(REGISTRIES_FLAG).is_some();
+        let file = self.private_registry.take().unwrap_or_else(|| Content::File(REGISTRIES_FILE.into()));
+        let Some(path) = file.path().filter(|_| runs_containerd) else { return };
 
-    /// Adds --system-default-registry to an image that names no registry.
-    pub(crate) fn system_image(&self, image: String) -> String {
-        in_registry(self.system_default_registry.as_deref(), image)
-    }
-
-    fn registries(&self, warnings: &mut Vec<String>) -> Result<Registries> {
-        let path = self.private_registry.as_deref().unwrap_or(Path::new(REGISTRIES_FILE));
-        // A user who may not read the default file cannot run a node either.
-        let is_optional =
-            |kind| self.private_registry.is_none() && matches!(kind, ErrorKind::NotFound | ErrorKind::PermissionDenied);
-        match super::file::read_limited(path) {
-            Ok(text) => {
-                let mut problems = Vec::new();
-                let parsed = Registries::parse(&text, self.disable_default_registry_endpoint, &mut problems);
-                warnings.extend(problems.iter().map(|problem| format!("{}: {problem}", path.display())));
-                parsed.map_err(|problem| anyhow!("{}: {problem}", path.display()))
-            }
-            Err(error) if is_optional(error.kind()) => Ok(Registries::default()),
-            Err(error) if error.kind() == ErrorKind::NotFound && !self.disable_default_registry_endpoint => {
+        match std::fs::File::open(path).map_err(|error| error.kind()) {
+            // A user who may not read the default file cannot run a node either.
+            Err(ErrorKind::NotFound | ErrorKind::PermissionDenied) if !is_named => (),
+            Err(ErrorKind::NotFound) if !self.disable_default_registry_endpoint => {
                 warnings.push(format!("ignoring --private-registry {}: it does not exist", path.display()));
-                Ok(Registries::default())
             }
-            Err(error) => Err(error).with_context(|| format!("cannot read --private-registry {}", path.display())),
+            Ok(_) | Err(_) => {
+                written.insert(REGISTRIES_FLAG.into(), vec![path.to_string_lossy().into_owned()]);
+                self.private_registry = Some(file);
+            }
         }
     }
-}
 
-/// The settings that agents inherit from the server that they join, as in k3s.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ClusterImages(pub(crate) InheritedImages);
-
-impl ClusterImages {
-    pub fn of(server: &NodeConfig) -> Self {
-        Self(InheritedImages {
-            embedded_registry: server.images.has_peers,
-            system_default_registry: server.images.default_registry.clone(),
-        })
+    pub(crate) fn read(&self, runs_containerd: bool, warnings: &mut Vec<String>) -> Result<ImageSettings> {
+        let file = self.private_registry.as_ref().filter(|_| runs_containerd);
+        let mut registries = file.map(|file| self.registries(file, warnings)).transpose()?.unwrap_or_default();
+        registries.mirrors_only = self.disable_default_registry_endpoint;
+        let default_registry = self.system_default_registry.clone();
+        Ok(ImageSettings { registries, default_registry, has_peers: self.embedded_registry })
     }
 
-    /// An agent's own registry wins.
-    pub fn apply(self, mut agent: NodeConfig) -> NodeConfig {
-        agent.images.has_peers |= self.0.embedded_registry;
-        agent.images.default_registry = agent.images.default_registry.or(self.0.system_default_registry);
-        agent.pause_image = agent.pause_image.map(|image| in_registry(agent.images.default_registry.as_deref(), image));
-        agent
+    fn registries(&self, file: &Content, warnings: &mut Vec<String>) -> Result<Registries> {
+        let content = file.open().with_context(|| format!("cannot read {}", file.describe("--private-registry")))?;
+        let place = file.path().map_or_else(|| REGISTRIES_FLAG.to_owned(), |path| path.display().to_string());
+
+        let mut problems = Vec::new();
+        let parsed = Registries::parse(&content.text, self.disable_default_registry_endpoint, &mut problems);
+        warnings.extend(problems.iter().map(|problem| format!("{place}: {problem}")));
+        Ok(parsed.map_err(|problem| anyhow!("{place}: {problem}"))?.with_copies(content.attached))
     }
 }
 
-fn in_registry(registry: Option<&str>, image: String) -> String {
-    match registry {
+/// Reads the certificates and keys that the file of `flag` names, for the nodes that lack them.
+pub(crate) fn files_named_in(flag: &str, text: &str) -> BTreeMap<String, String> {
+    let parsed = (flag == REGISTRIES_FLAG).then(|| Registries::parse(text, false, &mut Vec::new()));
+    // Whoever uses the value reports its mistakes, and a file may exist only on the nodes.
+    let registries = parsed.and_then(Result::ok).unwrap_or_default();
+    registries.tls_files().filter_map(|path| Some((path.to_owned(), read_limited(Path::new(path)).ok()?))).collect()
+}
+
+/// Adds `--system-default-registry` to an image that names no registry.
+pub fn in_registry(settings: &ImageSettings, image: String) -> String {
+    match &settings.default_registry {
         Some(registry) if auth::split(&image).1 == image => format!("{registry}/{image}"),
         _ => image,
     }
@@ -108,21 +99,11 @@ mod tests {
     use super::super::tests::server_of;
 
     #[test]
-    fn agents_inherit_what_they_do_not_set() {
-        let node = |args| server_of(args).unwrap().node;
-        let cluster = super::ClusterImages::of(&node("--embedded-registry --system-default-registry r.example"));
-        for (args, pause) in [
-            ("--pause-image p", "r.example/p"),
-            ("--pause-image p --system-default-registry own.example", "own.example/p"),
-        ] {
-            let agent = cluster.clone().apply(node(args));
-            assert_eq!((agent.images.has_peers, agent.pause_image.as_deref()), (true, Some(pause)));
-        }
-    }
-
-    #[test]
     fn the_default_registry_completes_the_pause_image() {
-        let pause = |args| server_of(&format!("--system-default-registry r.example {args}")).unwrap().node.pause_image;
+        let pause = |args| {
+            let config = server_of(&format!("--system-default-registry r.example {args}")).unwrap();
+            config.node.pause_image.map(|image| super::in_registry(&config.shared.images, image))
+        };
         assert_eq!(pause("--pause-image team/pause:1").unwrap(), "r.example/team/pause:1");
         assert_eq!(pause("--pause-image other.example/pause").unwrap(), "other.example/pause");
         assert_eq!(pause(""), None);

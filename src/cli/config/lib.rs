@@ -7,10 +7,12 @@ mod acme;
 pub mod addresses;
 mod admission;
 mod alerts;
+pub mod alike;
 mod audit;
 mod authn;
 mod authz;
 pub mod certificate;
+pub mod change;
 pub mod check;
 pub mod cluster;
 pub mod commands;
@@ -40,6 +42,7 @@ pub mod restored;
 mod scheduler;
 pub mod secrets;
 pub mod service;
+pub mod shared;
 pub mod site;
 pub mod snapshots;
 pub mod status;
@@ -51,6 +54,7 @@ mod volume_backups;
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -64,9 +68,10 @@ pub use authn::{AuthenticationConfig, AuthenticationReader};
 pub use authz::{AuthorizationConfig, TokenWebhookConfig, check_file};
 use commands::{Cli, Command};
 use flags::{AgentFlags, CommonFlags, DatastoreFlags, ListenerFlags, NodeFlags, RequestFlags, ServerFlags};
+use shared::memory::Memory;
+use shared::{Fitness, Machine, Shared, SharedFlags, Values};
 use skiff_apiserver::admission::node_restriction;
 use skiff_apiserver::settings::Limits;
-use skiff_backup as backup;
 use skiff_base::telemetry::LogSettings;
 use skiff_base::text;
 pub use skiff_cluster::settings::{DatastoreConfig, EncryptionConfig};
@@ -88,6 +93,9 @@ struct Sources {
     origins: Vec<file::Origin>,
     /// The configuration files that have a secret.
     secret_files: Vec<PathBuf>,
+    /// The settings of the cluster that this machine sets, as they are written.
+    written: file::Settings,
+    alike: alike::Alike,
 }
 
 /// Configuration of `skiff server`.
@@ -103,8 +111,13 @@ pub struct ServerConfig {
     pub advertise_address: IpAddr,
     /// `--advertise-address` is set.
     pub has_fixed_address: bool,
-    pub load_balancer: load_balancer::LoadBalancerFlags,
-    pub alerts: alerts::AlertFlags,
+    /// The settings of the cluster, as far as they are known before the store opens.
+    pub shared: Arc<Shared>,
+    /// Those of them that the flags, variables and files set.
+    pub own_values: Values,
+    pub memory: Option<Memory>,
+    pub machine: Machine,
+    pub alike: alike::Alike,
     pub failures: failures::FailureFlags,
     pub node_mask_sizes: skiff_controllers::node::ipam::MaskSizes,
     pub eviction_rates: skiff_controllers::node::zones::EvictionRates,
@@ -117,11 +130,6 @@ pub struct ServerConfig {
     pub witness: bool,
     pub election_timeout: std::time::Duration,
     pub encryption: EncryptionConfig,
-    pub backup: backup::Config,
-    /// `None` without `--volume-backups`.
-    pub volume_backups: Option<backup::repositories::VolumeBackupConfig>,
-    /// `None` without `--acme-email` and `--local-ca-domains`.
-    pub certificates: Option<std::sync::Arc<skiff_acme::Settings>>,
     /// A server of the cluster to join.
     pub server: Option<ServerUrl>,
     pub token: Option<SecretText>,
@@ -178,6 +186,12 @@ pub struct AgentConfig {
     pub token: Option<SecretText>,
     pub node: NodeConfig,
     pub offline: offline::Offline,
+    /// The settings of the cluster, as far as they are known before a server answers.
+    pub shared: Arc<Shared>,
+    /// Those of them that the flags, variables and files set for this agent alone.
+    pub own_values: Values,
+    pub memory: Option<Memory>,
+    pub machine: Machine,
 }
 
 /// Configuration of the node in this process.
@@ -216,8 +230,7 @@ pub struct NodeConfig {
     /// `None` is crun or runc.
     pub default_runtime: Option<&'static str>,
     pub pause_image: Option<String>,
-    pub images: skiff_runtime::images::context::ImageSources,
-    pub logging: skiff_kubelet::logs::history::Config,
+    pub log_history: skiff_kubelet::logs::history::Limits,
     pub containment: containment::ContainmentFlags,
     pub failures: failures::NodeFailureFlags,
     address_hints: addresses::Hints,
@@ -227,10 +240,15 @@ pub struct NodeConfig {
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command> {
     let args: Vec<OsString> = args.into_iter().collect();
     let mut cli = help::shorten(user::with_defaults(commands::all(), &args), &args);
-    let merge::Merged { args, warnings, origins, secret_files, .. } = merge::merge(&cli, args)?;
+    let merge::Merged { args, warnings, origins, secret_files, switched_off, .. } = merge::merge(&cli, args)?;
     let args = local::merge(&cli, args)?;
     let matches = cli.try_get_matches_from_mut(args).map_err(|error| file::locate(error.into(), &origins))?;
-    let sources = || Sources { given: given::settings(&cli, &matches), warnings, origins, secret_files };
+    let sources = || {
+        let role = matches.subcommand().and_then(|(name, matches)| Some((cli.find_subcommand(name)?, matches)));
+        let written = role.map(|(_, matches)| Values::written(matches, &switched_off)).unwrap_or_default();
+        let alike = role.map(|(command, matches)| alike::Alike::of(command, matches)).unwrap_or_default();
+        Sources { given: given::settings(&cli, &matches), warnings, origins, secret_files, written, alike }
+    };
 
     let mut command = Cli::from_arg_matches(&matches)?.command;
     match &mut command {
@@ -252,8 +270,8 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command> {
 impl ServerFlags {
     /// Checks the flags against each other, and reads the files that they name.
     pub fn read(mut self) -> Result<ServerConfig> {
-        let Sources { given, warnings, origins, secret_files } = std::mem::take(&mut self.sources);
-        let config = server(self, given, warnings, secret_files);
+        let origins = std::mem::take(&mut self.sources.origins);
+        let config = server(self);
         let config = config.and_then(|config| secrets::refuse_weak_tokens(&config).map(|()| config));
         config.map_err(|error| file::locate(error, &origins))
     }
@@ -262,17 +280,13 @@ impl ServerFlags {
 impl AgentFlags {
     /// Checks the flags against each other, and reads the files that they name.
     pub fn read(mut self) -> Result<AgentConfig> {
-        let Sources { given, warnings, origins, secret_files } = std::mem::take(&mut self.sources);
-        agent(self, given, warnings, secret_files).map_err(|error| file::locate(error, &origins))
+        let origins = std::mem::take(&mut self.sources.origins);
+        agent(self).map_err(|error| file::locate(error, &origins))
     }
 }
 
-fn server(
-    mut flags: ServerFlags,
-    given: Vec<String>,
-    mut warnings: Vec<String>,
-    mut secret_files: Vec<PathBuf>,
-) -> Result<ServerConfig> {
+fn server(mut flags: ServerFlags) -> Result<ServerConfig> {
+    let Sources { given, mut warnings, mut secret_files, mut written, alike, .. } = flags.sources;
     let data_dir = data_dir(&flags.common)?;
     if !flags.components.disable_agent && !flags.cluster.witness && !user::is_privileged() {
         flags.components.disable_agent = true;
@@ -309,7 +323,6 @@ fn server(
     }
     let has_node = !flags.components.disable_agent && !flags.cluster.witness;
     flags.failures.check(has_node.then_some(node.kubelet.heartbeat_interval), &given)?;
-    flags.alerts.read(&node.name)?;
     let admission = flags.admission.read(&mut warnings)?.with_toleration_seconds(flags.failures.toleration_seconds());
     let dns = match net.cluster_dns.as_slice() {
         [] => net.service_cidr.iter().map(|cidr| nth_address(cidr, 10)).collect(),
@@ -327,14 +340,6 @@ fn server(
         None => default_kubeconfig(&data_dir),
     };
     let limits = limits(&flags.requests)?;
-    let volume_backups = flags.volume_backups.read(&flags.backup)?;
-    if volume_backups.is_some() && !flags.components.enabled().has(&components::LOCAL_STORAGE) {
-        bail!("--volume-backups saves only volumes of local-storage: remove that from --disable");
-    }
-    let certificates = flags.acme.read()?.map(std::sync::Arc::new);
-    if certificates.is_some() && !flags.components.enabled().has(&components::TRAEFIK) {
-        bail!("--acme-email and --local-ca-domains need the built-in ingress: remove traefik from --disable");
-    }
     let is_safe_mode = flags.components.safe_mode;
     if is_safe_mode {
         warnings.push(
@@ -342,9 +347,27 @@ fn server(
         );
     }
     let scheduler = scheduler::read(&flags.components, &mut warnings)?.into();
-    let named = [&flags.cluster.token_file, &flags.cluster.agent_token_file, &flags.backup.s3.s3_secret_key_file];
-    secret_files.extend(named.into_iter().flatten().cloned());
-    load_balancer::check(ServerConfig {
+    let named = [&flags.cluster.token_file, &flags.cluster.agent_token_file].map(Option::as_deref);
+    let secret_key_file = flags.shared.backup.s3.s3_secret_key_file.as_ref().and_then(shared::Content::path);
+    secret_files.extend(named.into_iter().chain([secret_key_file]).flatten().map(Path::to_owned));
+
+    let machine = machine(&node, &data_dir, flags.snapshots.folder(&data_dir)?);
+    flags.shared_by_nodes.images.find_file(machine.runs_containerd, &mut written, &mut warnings);
+    let own_values = Values::capture(&written)?;
+    let memory = Memory::read_or_warn(&data_dir.join("server"), &mut warnings);
+    let remembered = memory.as_ref().map(|memory| match flags.cluster.witness {
+        true => memory.values.under(&own_values),
+        false => memory.expected(&own_values),
+    });
+    let own = SharedFlags { server: flags.shared, node: flags.shared_by_nodes };
+    let shared = Shared::at_start(own, &own_values, remembered, &machine, &mut warnings)?.into();
+
+    check_fitness(ServerConfig {
+        shared,
+        own_values,
+        memory,
+        machine,
+        alike: alike.with_components(&flags.components.enabled()),
         secret_files,
         limits,
         log: log(flags.common, warnings),
@@ -352,8 +375,6 @@ fn server(
         bind_address,
         advertise_address: flags.listener.advertise_address.unwrap_or(node.ips[0]),
         has_fixed_address: flags.listener.advertise_address.is_some(),
-        load_balancer: flags.load_balancer,
-        alerts: flags.alerts,
         failures: flags.failures,
         node_mask_sizes: flags.mask_sizes.read(&net.cluster_cidr)?,
         eviction_rates: flags.eviction_rates.read(),
@@ -371,9 +392,6 @@ fn server(
             rules: flags.encryption.encryption_provider_config.as_deref().map(absolute).transpose()?,
             keys: flags.cluster.encryption_keys,
         },
-        volume_backups,
-        certificates,
-        backup: snapshots::backup(flags.backup, &data_dir)?,
         server: flags.cluster.server,
         token: token("--token-file", flags.cluster.token, flags.cluster.token_file.as_deref())?,
         agent_token: token("--agent-token-file", flags.cluster.agent_token, flags.cluster.agent_token_file.as_deref())?,
@@ -413,6 +431,20 @@ fn server(
         audit,
         data_dir,
     })
+}
+
+fn machine(node: &NodeConfig, data_dir: &Path, snapshot_folder: PathBuf) -> Machine {
+    let runs_containerd = node.runtime_endpoint.is_none();
+    Machine { name: node.name.clone(), data_dir: data_dir.to_owned(), snapshot_folder, runs_containerd }
+}
+
+/// Only a server's own values stop its start. It reports those of the cluster that do not fit it.
+fn check_fitness(config: ServerConfig) -> Result<ServerConfig> {
+    let own = Shared::read(config.own_values.clone(), &config.machine, &mut Vec::new());
+    match own.iter().flat_map(|own| Fitness::of(&config).obstacles(own)).next() {
+        Some(why) => bail!("{why}"),
+        None => Ok(config),
+    }
 }
 
 pub fn default_kubeconfig(data_dir: &Path) -> PathBuf {
@@ -467,12 +499,8 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
     })
 }
 
-fn agent(
-    flags: AgentFlags,
-    given: Vec<String>,
-    mut warnings: Vec<String>,
-    mut secret_files: Vec<PathBuf>,
-) -> Result<AgentConfig> {
+fn agent(mut flags: AgentFlags) -> Result<AgentConfig> {
+    let Sources { given, mut warnings, mut secret_files, mut written, .. } = flags.sources;
     secret_files.extend(flags.join.token_file.clone());
     let data_dir = data_dir(&flags.common)?;
     let node = node(flags.node, &data_dir.join("agent"), Some(&flags.join.server), &given, &mut warnings)?;
@@ -484,7 +512,20 @@ fn agent(
         }
         token => token?,
     };
+
+    let machine = machine(&node, &data_dir, PathBuf::new());
+    flags.shared_by_nodes.images.find_file(machine.runs_containerd, &mut written, &mut warnings);
+    let own_values = Values::capture(&written)?;
+    let memory = Memory::read_or_warn(&data_dir.join("agent"), &mut warnings);
+    let remembered = memory.as_ref().map(|memory| memory.values.under(&own_values));
+    let own = SharedFlags::of_agent(flags.shared_by_nodes)?;
+    let shared = Shared::at_start(own, &own_values, remembered, &machine, &mut warnings)?.into();
+
     Ok(AgentConfig {
+        shared,
+        own_values,
+        memory,
+        machine,
         secret_files,
         data_dir,
         log: log(flags.common, warnings),
@@ -535,15 +576,14 @@ fn node(
         resolv_conf: flags.resolv_conf.as_deref().map(absolute).transpose()?,
         ready_file: flags.ready_file,
         upgrade_command: skiff_upgrade::UpgradeCommand(flags.upgrade_command),
-        logging: flags.container_logs.read()?,
+        log_history: flags.container_logs.read(),
         containment: flags.containment,
         failures: flags.failures,
         address_hints,
-        images: flags.images.read(flags.container_runtime_endpoint.is_none(), warnings)?,
         runtime_endpoint: flags.container_runtime_endpoint,
         runtime_source: flags.runtime_source.map(|source| source.0),
         default_runtime: flags.default_runtime.map(|handler| handler.0),
-        pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),
+        pause_image: flags.pause_image,
     })
 }
 

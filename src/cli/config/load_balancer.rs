@@ -1,14 +1,13 @@
-//! Reads and checks the settings of the built-in load balancer and the virtual IP of the control plane.
+//! Reads the settings of the built-in load balancer and the virtual IP of the control plane.
 
 use std::net::IpAddr;
 
-use anyhow::{Result, bail};
 use clap::Args;
 
 use super::ServerConfig;
 use crate::components::SERVICELB;
 use skiff_controllers::load_balancer::Config;
-use skiff_controllers::load_balancer::pools::{PoolRange, is_unicast};
+use skiff_controllers::load_balancer::pools::PoolRange;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Load balancer")]
@@ -23,48 +22,20 @@ pub struct LoadBalancerFlags {
 }
 
 impl ServerConfig {
-    /// Configuration of the load balancer controller; `None` if it is disabled.
+    /// Configuration of the load balancer controller, without the cluster's addresses; `None` if it is disabled.
     pub fn servicelb(&self) -> Option<Config> {
-        let flags = &self.load_balancer;
         let is_own = |host: &str| match host.parse::<IpAddr>() {
             Ok(ip) => ip.is_loopback() || self.node.ips.contains(&ip),
             Err(_) => host.eq_ignore_ascii_case("localhost"),
         };
         let endpoints = self.datastore.iter().flat_map(|datastore| &datastore.endpoints);
         (self.components.has(&SERVICELB) && !self.node.cloud.is_external).then(|| Config {
-            pools: flags.servicelb_pool.clone(),
-            control_plane_vips: flags.control_plane_vip.clone(),
+            pools: Vec::new(),
+            control_plane_vips: Vec::new(),
             api_port: self.port,
             datastore_ports: endpoints.filter(|it| is_own(&it.host)).map(|it| it.port).collect(),
         })
     }
-}
-
-/// Checks the flags against the rest of the configuration.
-pub fn check(config: ServerConfig) -> Result<ServerConfig> {
-    let (flags, network, bound) = (&config.load_balancer, &config.network, config.bind_address);
-    let pools = flags.servicelb_pool.iter().map(|range| ("--servicelb-pool", range.first, range.last));
-    for (flag, first, last) in pools.chain(flags.control_plane_vip.iter().map(|ip| ("--control-plane-vip", *ip, *ip))) {
-        let mut internal = network.cluster_cidrs.iter().chain(&network.service_cidrs);
-        if let Some(cidr) = internal.find(|cidr| first <= cidr.broadcast() && cidr.network() <= last) {
-            bail!(
-                "invalid value for '{flag}': it overlaps {cidr} (--cluster-cidr, --service-cidr); expected unused \
-                 addresses of the machines' network"
-            );
-        }
-    }
-    for ip in &flags.control_plane_vip {
-        if !is_unicast(*ip) || config.node.ips.contains(ip) || config.advertise_address == *ip {
-            bail!("invalid value '{ip}' for '--control-plane-vip': expected an unused address of the servers' network");
-        }
-        if !bound.is_unspecified() || (ip.is_ipv6() && bound.is_ipv4()) {
-            let all = if ip.is_ipv6() { "::" } else { "0.0.0.0" };
-            bail!(
-                "invalid value '{ip}' for '--control-plane-vip': the server listens on {bound}; set --bind-address {all}"
-            );
-        }
-    }
-    Ok(config)
 }
 
 #[cfg(test)]

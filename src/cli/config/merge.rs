@@ -30,7 +30,7 @@ pub struct Merged {
     /// The configuration files that have a secret.
     pub(crate) secret_files: Vec<PathBuf>,
     /// Switches given as `--name=false`, which a file must not turn on.
-    switched_off: BTreeSet<String>,
+    pub(crate) switched_off: BTreeSet<String>,
 }
 
 pub struct Refused {

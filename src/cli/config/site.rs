@@ -1,25 +1,22 @@
 //! The flags of `skiff restore`, and the settings that it leaves for the server.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, CommandFactory, ValueEnum};
 
 use super::commands::Cli;
 use super::file::Settings;
 use super::host::Locations;
-use super::merge::{alternative, boolean};
+use super::merge::boolean;
+use super::shared::memory::Memory;
+use super::shared::record::PLACE;
+use super::shared::{Content, Definition, Values};
 use super::values::DnsName;
 use super::volume::DestinationFlags;
-use super::{absolute, local, node_name};
+use super::{absolute, local, node_name, restored};
 use skiff_backup::repositories::Destination;
-use skiff_base::fs;
-
-const DROP_IN: &str = "00-restored-site.yaml";
-const HEADER: &str = "# Written by `skiff restore`: where the snapshots and backups of this cluster are.\n";
-/// With another value in one of these, the server would not find the backups.
-const PLACE: [&str; 5] = ["volume-backups", "s3", "s3-endpoint", "s3-bucket", "s3-folder"];
 
 #[derive(Debug, Args)]
 pub struct SiteFlags {
@@ -66,7 +63,6 @@ pub enum Step {
 /// What the server of this machine starts with.
 pub struct ServerSettings {
     pub locations: Locations,
-    config_file: PathBuf,
     flags: Vec<String>,
     variables: BTreeMap<String, String>,
     files: Settings,
@@ -83,33 +79,57 @@ impl SiteFlags {
         ServerSettings::read(vec![dir, format!("--config={}", self.config_file.display())], BTreeMap::new())
     }
 
-    /// The keys and values with which a server finds the same snapshots and backups.
-    pub fn destination_settings(&self) -> Result<BTreeMap<&'static str, String>> {
+    /// The values with which a server finds the same snapshots and backups. An empty list stands for the default.
+    pub fn destination_values(&self) -> Result<Values> {
         let place = match self.site.destination()? {
             Destination::S3(_) => "s3".to_owned(),
             Destination::Directory(path) => path.display().to_string(),
         };
-        let mut settings = BTreeMap::from([("volume-backups", place)]);
+        let mut settings = vec![("volume-backups", place)];
 
         let flags = &self.site.from.s3;
-        let Some(s3) = flags.bucket()? else { return Ok(settings) };
-        let authority = flags.s3_endpoint_ca.as_deref().map(absolute).transpose()?;
-        settings.extend([
-            ("s3", "true".to_owned()),
-            ("s3-endpoint", s3.endpoint),
-            ("s3-endpoint-ca", authority.map(|path| path.display().to_string()).unwrap_or_default()),
-            ("s3-bucket", s3.bucket),
-            ("s3-bucket-lookup-type", flags.s3_bucket_lookup_type.clone()),
-            ("s3-region", s3.region),
-            ("s3-folder", s3.folder),
-            ("s3-access-key", s3.access_key),
-            ("s3-secret-key", s3.secret_key),
-            ("s3-session-token", s3.session_token.unwrap_or_default()),
-            ("s3-timeout", flags.s3_timeout.to_string()),
-        ]);
-        settings.extend(s3.insecure.then(|| ("s3-insecure", "true".to_owned())));
-        settings.extend(s3.skip_verify.then(|| ("s3-skip-ssl-verify", "true".to_owned())));
-        Ok(settings)
+        if let Some(s3) = flags.bucket()? {
+            settings.extend([
+                ("s3", "true".to_owned()),
+                ("s3-endpoint", s3.endpoint),
+                ("s3-endpoint-ca", s3.ca_pem.map(Content::value_of).unwrap_or_default()),
+                ("s3-bucket", s3.bucket),
+                ("s3-bucket-lookup-type", flags.s3_bucket_lookup_type.clone()),
+                ("s3-region", s3.region),
+                ("s3-folder", s3.folder),
+                ("s3-access-key", s3.access_key),
+                ("s3-secret-key", s3.secret_key),
+                ("s3-session-token", s3.session_token.unwrap_or_default()),
+                ("s3-insecure", s3.insecure.to_string()),
+                ("s3-skip-ssl-verify", s3.skip_verify.to_string()),
+            ]);
+        }
+        let listed = |value: String| Vec::from_iter((!value.is_empty()).then_some(value));
+        Ok(Values(settings.into_iter().map(|(name, value)| (name.to_owned(), listed(value))).collect()))
+    }
+
+    /// Whether the server of this machine knows the destination already.
+    pub fn is_destination_known(&self) -> Result<bool> {
+        let memory = Memory::read(&self.data_dir()?.join("server"))?.unwrap_or_default();
+        let is_used =
+            |(name, values): (&String, &Vec<String>)| Definition::are_same(name, memory.values.get(name), values);
+        let wanted = self.destination_values()?;
+        Ok(memory.restored == wanted || wanted.0.iter().all(is_used))
+    }
+
+    /// Leaves the destination for the server, which makes it that of the cluster at its next start.
+    pub fn hand_over_destination(&self) -> Result<()> {
+        let server_dir = self.data_dir()?.join("server");
+        let memory = Memory::read(&server_dir)?.unwrap_or_default();
+        Memory { restored: self.destination_values()?, ..memory }.write(&server_dir)
+    }
+
+    /// Makes `--node-name` the name of the server, unless its own settings have one.
+    pub fn hand_over_name(&self) -> Result<()> {
+        let Some(DnsName(name)) = &self.node_name else { return Ok(()) };
+        let mut settings = restored::read(&self.data_dir()?)?;
+        settings.insert("node-name".into(), vec![name.clone()]);
+        restored::write(&self.data_dir()?, &settings)
     }
 }
 
@@ -118,8 +138,9 @@ impl ServerSettings {
     pub fn read(flags: Vec<String>, variables: BTreeMap<String, String>) -> Result<Self> {
         let locations = Locations::of(&flags, &variables)?;
         let config_file = locations.config_file.clone().unwrap_or_else(|| super::CONFIG_FILE.into());
-        let files = local::read(&Cli::command(), &config_file, false)?;
-        Ok(Self { locations, config_file, flags, variables, files })
+        let mut files = restored::read(&locations.data_dir)?;
+        files.extend(local::read(&Cli::command(), &config_file, false)?);
+        Ok(Self { locations, flags, variables, files })
     }
 
     /// `given` counts only if the server's own settings have no name.
@@ -131,31 +152,22 @@ impl ServerSettings {
         }
     }
 
-    /// Those of `wanted` that are not set. Fails if the server is set to another place.
-    pub fn lacking(&self, mut wanted: BTreeMap<&'static str, String>) -> Result<BTreeMap<&'static str, String>> {
+    /// Fails if the server is set to another place than `wanted`, since it would not find the backups there.
+    pub fn check_place(&self, wanted: &Values) -> Result<()> {
         for key in PLACE {
-            let Some((own, value)) = self.get(key).zip(wanted.get(key)) else { continue };
+            let Some((own, value)) = self.get(key).zip(wanted.0.get(key).map(|values| values.concat())) else {
+                continue;
+            };
             let is_switched_on = matches!(value.as_str(), "s3" | "true") && boolean(key, own).unwrap_or(false);
             if !is_switched_on && own.trim_matches('/') != value.trim_matches('/') {
                 bail!("the server is configured with {key} '{own}', not '{value}': correct one of them");
             }
         }
-
-        let is_set = |key: &str| self.get(key).or_else(|| self.get(alternative(key)?)).is_some();
-        wanted.retain(|key, value| !value.is_empty() && !is_set(key));
-        Ok(wanted)
+        Ok(())
     }
 
-    /// Adds `settings` to a drop-in file that only its owner can read. Returns its path.
-    pub fn store(&self, settings: &BTreeMap<&'static str, String>) -> Result<PathBuf> {
-        let dir = PathBuf::from(format!("{}.d", self.config_file.display()));
-        std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-
-        let path = dir.join(DROP_IN);
-        let mut all = stored(&path)?;
-        all.extend(settings.iter().map(|(key, value)| ((*key).to_owned(), serde_yaml::Value::from(value.as_str()))));
-        fs::write_atomic(&path, format!("{HEADER}{}", serde_yaml::to_string(&all)?).as_bytes(), 0o600)?;
-        Ok(path)
+    pub fn has_node_name(&self) -> bool {
+        self.get("node-name").is_some()
     }
 
     /// A switch without a value is `true`.
@@ -170,37 +182,24 @@ impl ServerSettings {
     }
 }
 
-fn stored(path: &Path) -> Result<BTreeMap<String, serde_yaml::Value>> {
-    let Some(text) = fs::read_if_exists(path)? else { return Ok(BTreeMap::new()) };
-    serde_yaml::from_str(&text).with_context(|| format!("cannot read {}", path.display()))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]
-    fn only_what_the_server_lacks_is_stored() {
+    fn a_server_that_is_set_to_another_place_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("c.yaml");
-        std::fs::write(&file, "{s3-bucket: b, s3-secret-key-file: /secret}").unwrap();
+        std::fs::write(&file, "{s3-bucket: b}").unwrap();
         let flags = vec!["--volume-backups".to_owned(), format!("--config={}", file.display())];
-        let read = || ServerSettings::read(flags.clone(), BTreeMap::new()).unwrap();
+        let settings = ServerSettings::read(flags, BTreeMap::new()).unwrap();
         let wanted = |bucket: &str| {
-            let pairs =
-                [("volume-backups", "s3"), ("s3-bucket", bucket), ("s3-secret-key", "s"), ("s3-access-key", "007")];
-            BTreeMap::from(pairs.map(|(key, value)| (key, value.to_owned())))
+            Values(
+                [("volume-backups", "s3"), ("s3-bucket", bucket)].map(|(key, it)| (key.into(), vec![it.into()])).into(),
+            )
         };
 
-        let lacking = read().lacking(wanted("b")).unwrap();
-        assert_eq!(lacking, BTreeMap::from([("s3-access-key", "007".to_owned())]));
-        let path = read().store(&lacking).unwrap();
-        assert_eq!(std::fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600);
-
-        assert_eq!(read().get("s3-access-key"), Some("007"));
-        assert!(read().lacking(wanted("b")).unwrap().is_empty());
-        assert!(read().lacking(wanted("other")).is_err());
+        assert!(settings.check_place(&wanted("b")).is_ok());
+        assert!(settings.check_place(&wanted("other")).is_err());
     }
 }

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::{ArgAction, Args};
 
 use super::absolute;
+use super::shared::{Content, Machine};
 use super::values::{DnsName, SecretText};
 use skiff_backup::s3::{Lookup, S3Config};
 use skiff_backup::{Config, SnapshotSchedule};
-use skiff_base::text;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Snapshots")]
@@ -33,8 +33,6 @@ pub struct BackupFlags {
     #[arg(long, value_name = "MEGABYTES", env = "SKIFF_SNAPSHOT_RETENTION_SIZE", default_value_t = 1024,
           value_parser = clap::value_parser!(u32).range(1..))]
     pub snapshot_retention_size: u32,
-    #[command(flatten)]
-    pub folder: SnapshotDirFlag,
     /// Compress snapshots
     #[arg(long, value_name = "BOOL", env = "SKIFF_SNAPSHOT_COMPRESS", action = ArgAction::Set, default_value_t = true,
           num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -62,14 +60,14 @@ impl SnapshotDirFlag {
 #[command(next_help_heading = "S3")]
 pub struct S3Flags {
     /// Store snapshots in an S3-compatible bucket too
-    #[arg(long, env = "SKIFF_S3", requires = "s3_bucket")]
+    #[arg(long, env = "SKIFF_S3")]
     pub s3: bool,
     /// S3 endpoint
     #[arg(long, value_name = "HOST[:PORT]", env = "SKIFF_S3_ENDPOINT", default_value = "s3.amazonaws.com")]
     pub s3_endpoint: String,
     /// CA certificates to verify the S3 endpoint with [default: those of the system]
     #[arg(long, value_name = "FILE", env = "SKIFF_S3_ENDPOINT_CA")]
-    pub s3_endpoint_ca: Option<PathBuf>,
+    pub s3_endpoint_ca: Option<Content>,
     /// Do not verify the certificate of the S3 endpoint
     #[arg(long, env = "SKIFF_S3_SKIP_SSL_VERIFY")]
     pub s3_skip_ssl_verify: bool,
@@ -97,7 +95,7 @@ pub struct S3Flags {
     pub s3_secret_key: Option<SecretText>,
     /// File that contains the S3 secret access key
     #[arg(long, value_name = "FILE", env = "SKIFF_S3_SECRET_KEY_FILE", conflicts_with = "s3_secret_key")]
-    pub s3_secret_key_file: Option<PathBuf>,
+    pub s3_secret_key_file: Option<Content>,
     /// S3 session token of temporary credentials
     #[arg(long, value_name = "TOKEN", env = "SKIFF_S3_SESSION_TOKEN", hide_env_values = true)]
     pub s3_session_token: Option<SecretText>,
@@ -124,12 +122,12 @@ pub fn ledger(data_dir: &Path) -> PathBuf {
     data_dir.join("server/snapshot-ledger")
 }
 
-pub fn backup(flags: BackupFlags, data_dir: &Path) -> Result<Config> {
+pub(crate) fn backup(flags: BackupFlags, machine: &Machine) -> Result<Config> {
     Ok(Config {
         schedule: (!flags.disable_snapshots).then_some(flags.snapshot_schedule_cron.0),
         name: flags.snapshot_name.0,
-        folder: flags.folder.folder(data_dir)?,
-        ledger: ledger(data_dir),
+        folder: machine.snapshot_folder.clone(),
+        ledger: ledger(&machine.data_dir),
         keep: flags.snapshot_retention as usize,
         keep_bytes: u64::from(flags.snapshot_retention_size) << 20,
         compress: flags.snapshot_compress,
@@ -140,18 +138,16 @@ pub fn backup(flags: BackupFlags, data_dir: &Path) -> Result<Config> {
 impl S3Flags {
     /// `None` without `--s3`.
     pub fn settings(&self) -> Result<Option<S3Config>> {
+        ensure!(!self.s3 || self.s3_bucket.is_some(), "--s3 requires --s3-bucket");
         if self.s3 { self.bucket() } else { Ok(None) }
     }
 
     /// `None` without `--s3-bucket`.
     pub fn bucket(&self) -> Result<Option<S3Config>> {
         let Some(bucket) = &self.s3_bucket else { return Ok(None) };
-        let read = |flag: &str, path: &Path| {
-            text::read(path).with_context(|| format!("cannot read {flag} {}", path.display()))
-        };
         let secret_key = match (&self.s3_secret_key, &self.s3_secret_key_file) {
             (Some(secret), _) => secret.0.clone(),
-            (None, Some(path)) => read("--s3-secret-key-file", path)?.trim().to_owned(),
+            (None, Some(file)) => file.read("--s3-secret-key-file")?.trim().to_owned(),
             (None, None) => String::new(),
         };
         if self.s3_access_key.is_empty() || secret_key.is_empty() {
@@ -173,7 +169,7 @@ impl S3Flags {
             access_key: self.s3_access_key.clone(),
             secret_key,
             session_token: self.s3_session_token.as_ref().map(|token| token.0.clone()),
-            ca_pem: self.s3_endpoint_ca.as_deref().map(|path| read("--s3-endpoint-ca", path)).transpose()?,
+            ca_pem: self.s3_endpoint_ca.as_ref().map(|file| file.read("--s3-endpoint-ca")).transpose()?,
             skip_verify: self.s3_skip_ssl_verify,
             insecure: self.s3_insecure,
             timeout: Duration::from_secs(self.s3_timeout),

@@ -15,7 +15,6 @@ use skiff_base::service::Scope;
 use skiff_base::{fs, mounts};
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, path_of};
-use skiff_config::ServerConfig;
 use skiff_object::kind::PERSISTENT_VOLUME;
 use skiff_store::{Command, KeyRange, Outcome, State, Store};
 
@@ -144,13 +143,4 @@ fn reachable_message(path: &str) -> String {
         "this machine can reach {path}, a volume of the running cluster that the drill would write to. Unmount that share \
          and remove it from /etc/fstab, mount only its folder of backups, or use another machine"
     )
-}
-
-/// Takes out of the settings, which may be those of the original, all that reaches beyond this machine.
-pub fn restrict(config: &mut ServerConfig) {
-    config.backup.schedule = None;
-    config.backup.s3 = None;
-    config.backup.folder = config.data_dir.join("server/snapshots");
-    config.load_balancer.control_plane_vip.clear();
-    config.certificates = None;
 }

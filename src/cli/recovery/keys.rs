@@ -17,6 +17,7 @@ use skiff_backup::{KeyError, KeySource};
 use skiff_base::service::Scope;
 use skiff_cluster::join::token_record;
 use skiff_cluster::join::tokens::JoinTokens;
+use skiff_cluster::sealed_record;
 use skiff_config::file::Settings;
 use skiff_config::{ServerConfig, restored};
 use skiff_object::Key;
@@ -35,7 +36,7 @@ pub struct ClusterKeys {
     /// The CAs for the next start, during a rotation. Other machines may use them already.
     pub staged: Option<SharedFiles>,
     pub agent_token: Option<String>,
-    /// The records with the present and the retired tokens, by name. Earlier versions left them among the objects.
+    /// The sealed records with the tokens and the settings, by name. Earlier versions left them among the objects.
     #[serde(default)]
     token_records: BTreeMap<String, String>,
     /// The key file of encryption at rest.
@@ -67,7 +68,7 @@ impl ClusterKeys {
         for key in token_record::keys() {
             let is_kept = kept.contains(&key) && pending.existing().is_some_and(|state| state.get(&key).is_some());
             if let Some(text) = self.token_records.get(key.name()).filter(|_| !is_kept) {
-                let payload = token_record::payload(&key, text)?;
+                let payload = sealed_record::payload(&key, text)?;
                 pending.add(key, payload);
             }
         }
@@ -89,6 +90,7 @@ impl SealedKeys {
 }
 
 /// Collects the keys of a running server.
+#[derive(Clone)]
 pub struct ServerKeys {
     files: SharedFiles,
     tls_dir: PathBuf,
@@ -139,7 +141,7 @@ impl ServerKeys {
 impl KeySource for ServerKeys {
     fn sealed_for(&self, state: &State, snapshot_key: String) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
         let lineage = Lineage::of(state);
-        let record = |key: Key| Some((key.name().to_owned(), token_record::sealed_text(state.get(&key)?)));
+        let record = |key: Key| Some((key.name().to_owned(), sealed_record::sealed_text(state.get(&key)?)));
         let records = token_record::keys().into_iter().filter_map(record).collect();
         Box::pin(async move { self.seal(lineage, records, snapshot_key).await.map_err(KeyError::from) })
     }

@@ -142,7 +142,7 @@ pub async fn replace_state(
     }
     let (kept, mut note) = match (&snapshot.keys, choice) {
         (Keys::Open(keys), Choice::TakeKeys) => (Vec::new(), take_keys(source, keys, &aside)?),
-        // A token that was retired after the snapshot stays retired.
+        // A token that was retired after the snapshot stays retired, and backups go on to the present destination.
         _ => (token_record::keys(), note_on_kept_keys(authorities).to_owned()),
     };
     if let Some(keys) = snapshot.keys.cluster() {

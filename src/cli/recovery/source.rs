@@ -112,8 +112,8 @@ impl Source {
     pub fn of_server(config: &ServerConfig) -> Result<Self> {
         Ok(Self {
             data_dir: config.data_dir.clone(),
-            folder: config.backup.folder.clone(),
-            bucket: client(config.backup.s3.clone())?.map_or(Bucket::None, Bucket::Configured),
+            folder: config.shared.backup.folder.clone(),
+            bucket: client(config.shared.backup.s3.clone())?.map_or(Bucket::None, Bucket::Configured),
             token: config.token.clone(),
             encryption: config.encryption.clone(),
         })

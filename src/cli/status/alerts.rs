@@ -4,6 +4,7 @@
 
 use super::credentials::ROTATION_MISSED;
 use super::failover::{CROWDED, NOT_FAILED_OVER};
+use super::members::SETTINGS_DIFFER;
 use super::redact::redact;
 use super::report::{Problem, Severity};
 use super::sole_copies::{NOT_BACKED_UP, ON_OWN_DISK};
@@ -21,16 +22,15 @@ const MACHINE_DOWN: [&str; 3] = [suspicion::CONDITION, "NodeNotReady", "ServerDo
 /// These follow from a machine that is down.
 const CONSEQUENCES: [&str; 2] = ["NoFaultTolerance", NOT_FAILED_OVER];
 /// Beside the problems of claims, these come from the examinations that can run out of time.
-const OF_OBJECTS: [&str; 10] = [
+const OF_OBJECTS: [&str; 9] = [
     NOT_BACKED_UP,
     ROTATION_MISSED,
-    "AlertsDiffer",
+    SETTINGS_DIFFER,
     "ClocksDiffer",
     "MoreProblems",
     "NodesFull",
     "NoPodNetwork",
     "PodsEvicted",
-    "ResticMissing",
     "ServiceMisallocated",
 ];
 /// Only `skiff status` mentions these.
@@ -70,9 +70,9 @@ pub fn of_cluster(problems: &[Problem], workloads: &Diagnosis) -> Observation {
     if problems.iter().any(|problem| problem.reason == suspicion::CONDITION) {
         unknown.push(Unknown::Reason(PEERS_UNREACHABLE));
     }
-    // A member that is down does not say whether it has a receiver.
+    // A member that is down does not say what its settings are.
     if problems.iter().any(|problem| problem.reason == "ServerDown") {
-        unknown.push(Unknown::Reason("AlertsDiffer"));
+        unknown.push(Unknown::Reason(SETTINGS_DIFFER));
     }
     if workloads.incomplete || workloads.more > 0 {
         unknown.push(Unknown::Reason(OF_WORKLOAD));

@@ -11,7 +11,7 @@ use skiff_backup::repositories::Destination;
 use skiff_backup::s3::{DeletedVersions, S3, deleted_versions};
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
-use skiff_config::ServerConfig;
+use skiff_config::shared::Shared;
 
 const ANSWER_LIFETIME: Duration = Duration::from_secs(20);
 /// A report waits this long for the bucket. A later answer appears in the next report.
@@ -27,7 +27,7 @@ pub struct Bucket {
 
 impl Bucket {
     /// Returns `None` if neither snapshots nor volume backups go to a bucket.
-    pub fn of(config: &ServerConfig) -> Option<Self> {
+    pub fn of(config: &Shared) -> Option<Self> {
         let of_volumes = config.volume_backups.as_ref().and_then(|backups| match &backups.destination {
             Destination::S3(bucket) => Some(bucket),
             Destination::Directory(_) => None,

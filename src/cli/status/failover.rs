@@ -17,14 +17,6 @@ pub fn refused(why: &str) -> Problem {
     Problem::error("FailoverRefused", format!("--failover has no effect: {why}"), "")
 }
 
-/// The leader's setting counts, and shows in the leases.
-pub fn of_setting(is_set: bool, nodes: &[ObjectView<Node>]) -> Option<Problem> {
-    let is_on = nodes.iter().filter_map(|node| Lease::of(node.object())).any(|lease| lease.state != State::Fenced);
-    let message = "this server and the leader differ in --failover, so fail-over changes with the leader";
-    (is_set != is_on && !nodes.is_empty())
-        .then(|| Problem::warning("FailoverDiffers", message, "Set it on all servers."))
-}
-
 pub fn of_nodes(nodes: &[ObjectView<Node>]) -> Vec<Problem> {
     nodes.iter().filter_map(|node| Some(of_node(node)?.about("node", node.name()))).take(NODES_MAX).collect()
 }

@@ -1,5 +1,6 @@
 //! The problems that the other servers and witnesses have found on their own machines, and the clocks that differ.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use skiff_cluster::cluster::{ClusterServer, HEALTH, Member};
 use skiff_object::time::human_duration;
 use skiff_object::{ObjectRef, Timestamp, TreePath};
 
+pub const SETTINGS_DIFFER: &str = "SettingsDiffer";
 /// A member that is slower is left out, so that the report is not late.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that Raft does not hear may only have a hung disk. A dead one must not delay the report much.
@@ -20,13 +22,19 @@ const SILENT_ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// This is far more than a slow request takes.
 const CLOCK_SKEW_MAX_SECS: i64 = 120;
 
+/// The settings that should be the same on all servers, by name.
+pub type Fingerprints = BTreeMap<String, String>;
+
 /// The answer to [`HEALTH`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Described {
     pub time: Timestamp,
     pub problems: Vec<Problem>,
+    /// A server of 0.5 cannot read an answer without this field.
     pub sends_alerts: bool,
+    /// Witnesses and the previous release have none.
+    pub settings: Option<Fingerprints>,
     /// The previous release does not say.
     pub authorities: Option<Authorities>,
 }
@@ -35,7 +43,7 @@ pub struct Answer {
     name: String,
     ahead_secs: i64,
     problems: Vec<Problem>,
-    sends_alerts: bool,
+    settings: Option<Fingerprints>,
     authorities: Option<Authorities>,
 }
 
@@ -51,9 +59,9 @@ pub async fn ask(server: &ClusterServer, servers: &[Server]) -> Vec<Answer> {
 
 async fn ask_one(server: &ClusterServer, member: &Member, timeout: Duration) -> Option<Answer> {
     let body = server.peer_client.post_to(&member.address, HEALTH, Bytes::new(), timeout).await.ok()?;
-    let Described { time, problems, sends_alerts, authorities } = serde_json::from_slice(&body).ok()?;
+    let Described { time, problems, settings, authorities, .. } = serde_json::from_slice(&body).ok()?;
     let ahead_secs = time.as_secs() - server.api.now().as_secs();
-    Some(Answer { name: member.name.clone(), ahead_secs, problems, sends_alerts, authorities })
+    Some(Answer { name: member.name.clone(), ahead_secs, problems, settings, authorities })
 }
 
 /// Leaves out what is `known`, such as the expiry of a CA that all members share.
@@ -71,16 +79,20 @@ pub fn problems(answers: Vec<Answer>, known: &[Problem]) -> Vec<Problem> {
     found
 }
 
-/// Names the members without a receiver, if others have one. `own_sends` is about the server `own`.
-pub fn of_receivers(answers: &[Answer], own: &str, own_sends: bool) -> Option<Problem> {
-    let all = answers.iter().map(|it| (it.name.as_str(), it.sends_alerts)).chain([(own, own_sends)]);
-    let mut mute = Vec::from_iter(all.filter(|(_, sends)| !sends).map(|(name, _)| name));
-    mute.sort_unstable();
+/// Names the settings in which servers differ from the server `own`, which has `settings`.
+pub fn of_settings(answers: &[Answer], own: &str, settings: &Fingerprints) -> Option<Problem> {
+    let (mut flags, mut servers) = (BTreeSet::new(), BTreeSet::new());
+    for (server, other) in answers.iter().filter_map(|it| Some((it.name.as_str(), it.settings.as_ref()?))) {
+        for name in settings.keys().chain(other.keys()).filter(|name| settings.get(*name) != other.get(*name)) {
+            flags.insert(format!("--{name}"));
+            servers.insert(server);
+        }
+    }
 
-    let message = format!("--alert-url is not set on {}, so some alerts would not be sent", mute.join(", "));
-    (1..=answers.len())
-        .contains(&mute.len())
-        .then(|| Problem::warning("AlertsDiffer", message, "Set it on all servers and witnesses."))
+    let (flags, servers) = (Vec::from_iter(flags).join(", "), Vec::from_iter(servers).join(", "));
+    let message = format!("{own} differs from {servers} in {flags}, so it matters which server answers or leads");
+    let remedy = "Give all servers the same flags and files, and restart them one at a time.";
+    (!flags.is_empty()).then(|| Problem::warning(SETTINGS_DIFFER, message, remedy))
 }
 
 /// Names the members that have missed a step of a rotation, which this server with the authorities `own` has taken.
@@ -140,15 +152,16 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_receiver_is_named_only_if_another_has_one() {
-        let message = |own_sends, sends_alerts| {
-            let other =
-                Answer { name: "b".into(), ahead_secs: 0, problems: Vec::new(), sends_alerts, authorities: None };
-            of_receivers(&[other], "a", own_sends).map(|problem| problem.message)
+    fn a_setting_that_one_server_lacks_or_has_otherwise_is_named() {
+        let of = |pairs: &[(&str, &str)]| pairs.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
+        let message = |settings| {
+            let other = Answer { name: "b".into(), ahead_secs: 0, problems: Vec::new(), settings, authorities: None };
+            of_settings(&[other], "a", &of(&[("x", "1"), ("y", "1")])).map(|problem| problem.message)
         };
-        assert_eq!([message(true, true), message(false, false)], [None, None]);
-        assert!(message(true, false).unwrap().contains("not set on b,"));
-        assert!(message(false, true).unwrap().contains("not set on a,"));
+        assert_eq!([message(None), message(Some(of(&[("x", "1"), ("y", "1")])))], [None, None]);
+        assert!(
+            message(Some(of(&[("y", "2"), ("z", "1")]))).unwrap().starts_with("a differs from b in --x, --y, --z,")
+        );
     }
 
     #[test]
@@ -157,7 +170,7 @@ mod tests {
         let theirs =
             vec![shared(), Problem::error(NO_LEADER, "none", ""), Problem::error("DiskFull", "it is full", "")];
         let found = problems(
-            vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs, sends_alerts: false, authorities: None }],
+            vec![Answer { name: "w".into(), ahead_secs: 0, problems: theirs, settings: None, authorities: None }],
             &[shared()],
         );
         let found = Vec::from_iter(found.iter().map(|it| (it.subject.as_str(), it.message.as_str())));

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::credentials::{self, Authorities};
-use super::members::Described;
+use super::members::{Described, Fingerprints};
 use super::process::Process;
 use super::report::{Datastore, Problem, Severity};
 use super::{ALERT_TEST_PATH, alerts, machine, problems};
@@ -26,9 +26,11 @@ use skiff_base::service::Scope;
 use skiff_client::Client;
 use skiff_cluster::cluster::{MemberHealth, PeerClient};
 use skiff_config::ServerConfig;
+use skiff_config::shared::{Area, Shared};
 use skiff_diagnosis::Diagnosis;
 use skiff_object::{Reason, Status, Timestamp};
 use skiff_security::pki::Pki;
+use skiff_site_settings::{Current, restarting};
 use skiff_store::Store;
 
 const LEDGER_FILE: &str = "server/alerts.json";
@@ -47,6 +49,9 @@ pub trait Examiner: Send + Sync + 'static {
     fn machine(&self) -> BoxFuture<'_, Vec<Problem>>;
 
     fn authorities(&self) -> Authorities;
+
+    /// Returns the settings that should be the same on all servers, or `None` on a witness.
+    fn settings(&self) -> BoxFuture<'_, Option<Fingerprints>>;
 
     /// Returns `None` if the cluster cannot be examined.
     fn cluster(&self, depth: Depth) -> BoxFuture<'_, Option<ClusterProblems>>;
@@ -67,7 +72,7 @@ pub struct ClusterProblems {
 }
 
 pub struct Monitor {
-    settings: Settings,
+    shared: Current,
     process: Process,
     store: Store,
     clock: ClockRef,
@@ -99,21 +104,16 @@ pub fn monitor_witness(
     store: Store,
     peer_client: &PeerClient,
     pki: Arc<Pki>,
-) -> Result<()> {
-    let monitor = Monitor::new(config, store)?;
+    shared: Current,
+) {
+    let monitor = Monitor::new(config, store, shared);
     monitor.start(scope, Arc::new(Witness(monitor.clone(), peer_client.clone(), pki)), None, peer_client);
-    Ok(())
 }
 
 impl Monitor {
-    pub fn new(config: &ServerConfig, store: Store) -> Result<Arc<Self>> {
-        let mut settings = config.alerts.read(&config.node.name)?;
-        // A drill may have the settings of its original, and its signs of life would hide that site's death.
-        if skiff_recovery::drill::is_drill(&config.data_dir)? {
-            settings = Settings { receiver: None, heartbeat: None, ..settings };
-        }
-        Ok(Arc::new(Self {
-            settings,
+    pub fn new(config: &ServerConfig, store: Store, shared: Current) -> Arc<Self> {
+        Arc::new(Self {
+            shared,
             process: Process::of_server(config),
             store,
             clock: SystemClock::shared(),
@@ -122,7 +122,7 @@ impl Monitor {
             delivery_failure: Default::default(),
             heartbeat_failure: Default::default(),
             test_failure: Default::default(),
-        }))
+        })
     }
 
     /// A witness has no `client`.
@@ -133,20 +133,30 @@ impl Monitor {
         client: Option<Client>,
         peer_client: &PeerClient,
     ) {
-        if let Some(endpoint) = self.settings.heartbeat.clone().filter(|_| client.is_some()) {
-            scope.supervise_with("signs of life", (self.clone(), endpoint), |(monitor, endpoint)| {
-                Box::pin(monitor.send_heartbeats(endpoint))
-            });
-        }
-
-        // The task keeps `health` alive.
+        // The closure below keeps `health` alive.
         let health: Arc<dyn MemberHealth> = Arc::new(OwnHealth { monitor: self.clone(), examiner: examiner.clone() });
         peer_client.offer_health(&health);
-        scope.supervise_with(
-            "health monitor",
-            (self.clone(), examiner, client, health),
-            |(monitor, examiner, client, _)| Box::pin(monitor.run(&**examiner, client.as_ref())),
-        );
+
+        let state = (self.clone(), examiner, client, health);
+        let of_alerts = |shared: &Shared| shared.values.only(&[Area::Alerts]);
+        restarting(scope, "alerts", self.shared.clone(), of_alerts, move |scope, shared| {
+            let (monitor, _, client, _) = &state;
+            for failure in [&monitor.delivery_failure, &monitor.heartbeat_failure, &monitor.test_failure] {
+                failure.send_replace(None);
+            }
+            if let Some(endpoint) = shared.alerts.heartbeat.clone().filter(|_| client.is_some()) {
+                scope.supervise_with("signs of life", (monitor.clone(), endpoint), |(monitor, endpoint)| {
+                    Box::pin(monitor.send_heartbeats(endpoint))
+                });
+            }
+            scope.supervise_with("health monitor", state.clone(), |(monitor, examiner, client, _)| {
+                Box::pin(monitor.run(&**examiner, client.as_ref()))
+            });
+        });
+    }
+
+    fn settings(&self) -> Settings {
+        self.shared.borrow().alerts.clone()
     }
 
     /// Returns the result of the last look, and asks for another.
@@ -160,7 +170,7 @@ impl Monitor {
         let of_leader = || self.store.state().get(&skiff_alerts::shared_key()).and_then(skiff_alerts::failure_in);
         let of_test = || self.test_failure.borrow().clone();
         let of_delivery = self.delivery_failure.borrow().clone().or_else(of_leader).or_else(of_test);
-        let of_delivery = of_delivery.filter(|_| self.settings.receiver.is_some()).map(|why| {
+        let of_delivery = of_delivery.filter(|_| self.sends_alerts()).map(|why| {
             let remedy = "Check the uplink and `--alert-url`. The messages wait meanwhile.";
             Problem::error(alerts::NOT_DELIVERED, format!("alerts cannot be delivered to {why}"), remedy)
         });
@@ -172,10 +182,12 @@ impl Monitor {
     }
 
     pub async fn test(&self) -> Result<String, Status> {
-        let Settings { receiver, heartbeat, .. } = &self.settings;
+        let Settings { receiver, heartbeat, .. } = &self.settings();
         let name = &self.process.name;
         if receiver.is_none() && heartbeat.is_none() {
-            return Err(Status::bad_request(format!("server {name} sends no alerts: set --alert-url on all servers")));
+            return Err(Status::bad_request(format!(
+                "server {name} sends no alerts: run `skiff config set alert-url=URL`"
+            )));
         }
 
         let failed =
@@ -192,12 +204,12 @@ impl Monitor {
         Ok(said)
     }
 
-    pub fn sends_alerts(&self) -> bool {
-        self.settings.receiver.is_some()
+    fn sends_alerts(&self) -> bool {
+        self.settings().receiver.is_some()
     }
 
     async fn send_test(&self, receiver: &Receiver) -> Result<(), Undelivered> {
-        let sent = receiver.test(&self.settings.site, self.now()).await;
+        let sent = receiver.test(&self.settings().site, self.now()).await;
         self.test_failure.send_replace(sent.as_ref().err().map(Undelivered::to_string));
         sent
     }
@@ -244,15 +256,16 @@ impl Monitor {
             sleep(pause).await;
 
             let is_test_due = self.test_failure.borrow().is_some();
-            if let Some(receiver) = self.settings.receiver.as_ref().filter(|_| is_test_due) {
+            if let Some(receiver) = self.settings().receiver.filter(|_| is_test_due) {
                 // The status has the error.
-                let _ = self.send_test(receiver).await;
+                let _ = self.send_test(&receiver).await;
             }
         }
     }
 
     async fn open(&self, storage: Storage) -> Option<Dispatcher> {
-        Dispatcher::open(self.settings.receiver.clone()?, self.settings.site.clone(), storage).await
+        let Settings { receiver, site, .. } = self.settings();
+        Dispatcher::open(receiver?, site, storage).await
     }
 
     async fn send_heartbeats(&self, endpoint: &Endpoint) {
@@ -281,6 +294,7 @@ impl MemberHealth for OwnHealth {
                 time: self.monitor.now(),
                 problems,
                 sends_alerts: self.monitor.sends_alerts(),
+                settings: self.examiner.settings().await,
                 authorities: Some(self.examiner.authorities()),
             };
             // Strings and a time always serialize.
@@ -314,6 +328,10 @@ impl Examiner for Witness {
 
     fn authorities(&self) -> Authorities {
         Authorities::of(&self.2)
+    }
+
+    fn settings(&self) -> BoxFuture<'_, Option<Fingerprints>> {
+        Box::pin(async { None })
     }
 
     fn cluster(&self, _: Depth) -> BoxFuture<'_, Option<ClusterProblems>> {

@@ -51,7 +51,7 @@ impl Process {
         Self {
             url: Kubeconfig::from(config).url,
             kubeconfig: (!config.witness).then(|| config.kubeconfig.clone()),
-            snapshot_dir: has_snapshots.then(|| config.backup.folder.clone()),
+            snapshot_dir: has_snapshots.then(|| config.machine.snapshot_folder.clone()),
             ..Self::own(role, &config.data_dir, &config.node.name, &config.given)
         }
     }

@@ -1,6 +1,6 @@
 //! A server's answer to `GET /v1-skiff/status`. It is computed from local state, so it needs no quorum.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::bucket::Bucket;
 use super::credentials::Authorities;
@@ -22,8 +23,7 @@ use super::volumes::{self, Objects};
 use super::{ALERT_TEST_PATH, DIAGNOSIS_PATH, PATH, alerts, failover, machine, members, pods, problems, workloads};
 use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::extension::{self, Extension, Reply};
-use skiff_backup::repositories::VolumeBackupConfig;
-use skiff_backup::{Backup, SnapshotSchedule};
+use skiff_backup::Backup;
 use skiff_base::address;
 use skiff_base::service::Scope;
 use skiff_base::turns::Turns;
@@ -32,16 +32,21 @@ use skiff_cluster::cluster::AWAY_MS;
 use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView, failover_obstacle};
 use skiff_cluster::join::server::JoinServer;
 use skiff_config::ServerConfig;
+use skiff_config::alike::Alike;
 use skiff_config::components::TRAEFIK;
+use skiff_config::shared::{Area, Shared};
 use skiff_diagnosis::Diagnosis;
 use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::Node;
 use skiff_object::{Kind, ObjectRef, Status, User};
 use skiff_recovery::drill;
+use skiff_site_settings::{Current, restarting};
 use skiff_store::{KeyRange, Role};
 use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A disk that hangs must not hold up the report about it.
+const RESTIC_TIMEOUT: Duration = Duration::from_secs(1);
 /// For all that grows with the objects of tenants. The client waits for five seconds.
 const OBJECTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Diagnoses at once. Every user may ask for one.
@@ -49,34 +54,34 @@ const DIAGNOSES_MAX: usize = 2;
 /// Those of one party that run or wait. Each holds a seat of priority and fairness.
 const DEMAND_MAX: usize = 8;
 
+/// Returns what takes the snapshots now, or `None` if the state is in etcd.
+pub type CurrentSnapshots = Box<dyn Fn() -> Option<Arc<Backup>> + Send + Sync>;
+
 /// The parts of a server that share the API's port with the status.
 pub struct Neighbours {
     pub joining: JoinServer,
-    /// `None` if the state is in etcd.
-    pub snapshots: Option<Arc<Backup>>,
+    pub shared: Current,
+    pub snapshots: CurrentSnapshots,
     pub other_routes: Router,
 }
 
 /// The routes of a [`JoinServer`] and of other components, and that of the status.
 pub struct StatusServer {
     joining: Arc<JoinServer>,
-    snapshots: Option<Arc<Backup>>,
+    snapshots: CurrentSnapshots,
     other_routes: Router,
     process: Process,
-    schedule: Option<SnapshotSchedule>,
-    backups: Option<VolumeBackupConfig>,
-    bucket: Option<Bucket>,
+    shared: Current,
+    alike: Alike,
+    bucket: watch::Receiver<Option<Arc<Bucket>>>,
     has_node: bool,
-    issues_certificates: bool,
     is_safe_mode: bool,
     /// The file that has made this server a restore drill.
     drill_marker: Option<PathBuf>,
     /// For a server that has no member object yet.
     address: String,
-    virtual_ips: Vec<IpAddr>,
     ingress: Option<workloads::Ingress>,
     diagnoses: Turns,
-    has_failover: bool,
     monitor: Arc<Monitor>,
 }
 
@@ -107,6 +112,11 @@ impl Examiner for StatusServer {
 
     fn authorities(&self) -> Authorities {
         Authorities::of(&self.cluster().pki)
+    }
+
+    fn settings(&self) -> BoxFuture<'_, Option<members::Fingerprints>> {
+        let alike = self.alike.clone();
+        Box::pin(Scope::blocking(move || Some(alike.fingerprints())))
     }
 
     fn cluster(&self, depth: Depth) -> BoxFuture<'_, Option<ClusterProblems>> {
@@ -157,27 +167,25 @@ async fn diagnosis(State(server): State<Arc<StatusServer>>, context: RequestCont
 
 impl StatusServer {
     /// Creates the server, and starts the monitor behind alerts and metrics.
-    pub fn start(scope: &Scope, config: &ServerConfig, neighbours: Neighbours) -> anyhow::Result<Arc<Self>> {
-        let monitor = Monitor::new(config, neighbours.joining.cluster.api.store.clone())?;
-        let server = Arc::new(Self::new(config, neighbours, monitor));
+    pub fn start(scope: &Scope, config: &ServerConfig, neighbours: Neighbours) -> Arc<Self> {
+        let server = Arc::new(Self::new(scope, config, neighbours));
         server.monitor.start(scope, server.clone(), Some(server.joining.client.clone()), &server.cluster().peer_client);
-        Ok(server)
+        server
     }
 
-    fn new(config: &ServerConfig, neighbours: Neighbours, monitor: Arc<Monitor>) -> Self {
+    fn new(scope: &Scope, config: &ServerConfig, neighbours: Neighbours) -> Self {
+        let shared = neighbours.shared;
+        let of_backups = |shared: &Shared| shared.values.only(&[Area::Backups]);
         Self {
-            monitor,
-            has_failover: config.failures.failover,
+            monitor: Monitor::new(config, neighbours.joining.cluster.api.store.clone(), shared.clone()),
+            bucket: restarting(scope, "bucket", shared.clone(), of_backups, |_, it| Bucket::of(it).map(Arc::new)),
+            shared,
+            alike: config.alike.clone(),
             joining: Arc::new(neighbours.joining),
             snapshots: neighbours.snapshots,
             other_routes: neighbours.other_routes,
             process: Process::of_server(config),
-            schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
-            backups: config.volume_backups.clone(),
-            bucket: Bucket::of(config),
             has_node: config.run_node,
-            virtual_ips: config.load_balancer.control_plane_vip.clone(),
-            issues_certificates: config.certificates.is_some(),
             is_safe_mode: config.is_safe_mode,
             drill_marker: Some(drill::marker(&config.data_dir)).filter(|marker| marker.exists()),
             address: address::join_host_port(&config.advertise_address.to_string(), config.port),
@@ -193,13 +201,18 @@ impl StatusServer {
         &self.joining.cluster
     }
 
+    fn shared(&self) -> Arc<Shared> {
+        self.shared.borrow().clone()
+    }
+
     async fn report(&self, user: &User) -> Result<Report, Status> {
         let deadline = Instant::now() + OBJECTS_TIMEOUT;
         let mut report = self.report_of_machine().await;
         let view = workloads::View::of(&self.cluster().api, user, workloads::Query::default()).await?;
 
         // The monitor leaves the bucket out, since each request to it may cost money.
-        let of_bucket = async { self.bucket.as_ref()?.problem().await };
+        let bucket = self.bucket.borrow().clone();
+        let of_bucket = async { bucket?.problem().await };
         let adding = async {
             self.add_machines(&mut report).await?;
             self.add_objects(&mut report, view, deadline).await
@@ -216,7 +229,9 @@ impl StatusServer {
         let now = api.now();
         let process = self.process.clone();
         let mut report = Scope::blocking(move || machine::report(&process, true, now)).await;
-        if let (Some(snapshots), Some(schedule)) = (&mut report.snapshots, &self.schedule) {
+        let shared = self.shared();
+        let schedule = shared.backup.schedule.as_ref().filter(|_| !self.is_safe_mode);
+        if let (Some(snapshots), Some(schedule)) = (&mut report.snapshots, schedule) {
             snapshots.next = schedule.cron.next(now, &schedule.zone);
         }
 
@@ -234,12 +249,14 @@ impl StatusServer {
         }
         report.add(self.own_problems());
         report.add(super::credentials::problems(self.cluster()));
-        for ip in &self.virtual_ips {
+        for ip in &shared.load_balancer.control_plane_vip {
             report.add(skiff_network::lb::obstacle(*ip).await.map(|why| problems::of_virtual_ip(*ip, why)));
         }
         report.add(self.monitor.problems());
-        if self.failover_obstacle().is_none() {
-            report.add(failover::of_setting(self.has_failover, &self.nodes()));
+        if shared.volume_backups.is_some()
+            && let Ok(Err(error)) = timeout(RESTIC_TIMEOUT, Scope::blocking(skiff_restic::installed)).await
+        {
+            report.add([Problem::error("ResticMissing", error.to_string(), "")]);
         }
         report
     }
@@ -247,7 +264,7 @@ impl StatusServer {
     /// Adds what every server would report alike of servers and nodes.
     async fn add_machines(&self, report: &mut Report) -> Result<(), Status> {
         let ClusterServer { api, peer_client, .. } = self.cluster();
-        if self.issues_certificates {
+        if self.shared().certificates.is_some() {
             report.add(super::acme::problems(api));
         }
 
@@ -265,7 +282,7 @@ impl StatusServer {
         let (nodes, found) = problems::of_nodes(&nodes, &self.process);
         report.nodes = Some(nodes);
         report.add(found);
-        report.add(self.failover_obstacle().filter(|_| self.has_failover).as_deref().map(failover::refused));
+        report.add(self.failover_obstacle().filter(|_| self.shared().failover).as_deref().map(failover::refused));
         report.add(failover::of_nodes(&self.nodes()));
         Ok(())
     }
@@ -288,7 +305,7 @@ impl StatusServer {
         );
         // A member that is late is left out, as is one that does not answer.
         let answers = answers.unwrap_or_default();
-        report.add(members::of_receivers(&answers, &self.process.name, self.monitor.sends_alerts()));
+        report.add(self.settings().await.and_then(|own| members::of_settings(&answers, &self.process.name, &own)));
         report.add(members::of_rotation(&answers, &self.authorities()));
         let mut skews = members::skews(&answers, &self.process.name);
         match of_leases {
@@ -363,19 +380,11 @@ impl StatusServer {
             nodes: self.all(&NODE),
         };
 
-        let config = self.backups.clone();
+        let shared = self.shared();
         let node = self.process.name.clone();
         let now = self.cluster().api.now();
-        Scope::blocking(move || {
-            let mut found = volumes::problems(&objects, &Backups::of(config.as_ref(), &node), now);
-            if config.is_some()
-                && let Err(error) = skiff_restic::installed()
-            {
-                found.push(Problem::error("ResticMissing", error.to_string(), ""));
-            }
-            found
-        })
-        .await
+        Scope::blocking(move || volumes::problems(&objects, &Backups::of(shared.volume_backups.as_ref(), &node), now))
+            .await
     }
 
     fn datastore(&self) -> Datastore {
@@ -391,11 +400,12 @@ impl StatusServer {
             let message = format!("a KMS plugin fails: {why}");
             found.push(Problem::error("KmsUnavailable", message, "Check the plugin and its socket."));
         }
-        if let Some(why) = self.snapshots.as_ref().and_then(|it| it.failure()) {
+        let snapshots = (self.snapshots)();
+        if let Some(why) = snapshots.as_ref().and_then(|it| it.failure()) {
             let message = format!("the last scheduled snapshot failed: {why}");
             found.push(Problem::error("SnapshotFailed", message, "Correct that, then run `skiff snapshot save`."));
         }
-        found.extend(self.snapshots.as_ref().and_then(|it| super::snapshots::diverged(&it.diverged())));
+        found.extend(snapshots.and_then(|it| super::snapshots::diverged(&it.diverged())));
         found.extend(problems::of_damages(&api.store));
         if let Some(marker) = &self.drill_marker {
             let message = "this server is a restore drill: it saves no snapshots or backups to the destination";

@@ -54,7 +54,7 @@ pub fn problems(bound: &[(Claim, &Volume)], backups: &Backups, now: Timestamp) -
     let exclusion = |(claim, volume): &(Claim, &Volume)| Exclusion::of(claim, Some(volume));
     let Backups::On { has_schedule, on_disk_of } = backups else {
         let exposed = bound.iter().filter(|it| matches!(exclusion(it), None | Some(Exclusion::HandWritten)));
-        let remedy = "Set `--volume-backups` to a bucket or a NAS: see docs/tasks/backup.md.";
+        let remedy = "Set `--volume-backups` to a bucket or a NAS with `skiff config set`: see docs/tasks/backup.md.";
         return Vec::from_iter(not_backed_up(exposed.map(|(claim, _)| claim), "have no destination", remedy));
     };
 

@@ -40,7 +40,7 @@ const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const ALREADY_RESTORED: &str =
     "this machine has the cluster already, and keeps its state; `skiff snapshot restore` goes back to a snapshot\n";
 const NO_SERVICE: &str = "no server is installed as a service. Install one, or restore in steps: run this command with \
-                          --step snapshot, start `skiff server` with the same destination, and run `skiff restore --step volumes`";
+                          --step snapshot, start `skiff server`, and run `skiff restore --step volumes`";
 
 /// The step for the snapshot leaves this for the step for the volumes.
 #[derive(Default, Serialize, Deserialize)]
@@ -73,9 +73,8 @@ pub async fn run(flags: SiteFlags) -> Result<()> {
         None => with_service(&flags).await,
         Some(Step::Snapshot) => {
             restore_snapshot(&flags, &SiteSnapshot::find(&flags).await?).await?;
-            print(
-                "next, start the server with --volume-backups and the same destination, and run `skiff restore --step volumes`\n",
-            )
+            flags.hand_over_destination()?;
+            print("next, start the server, and run `skiff restore --step volumes`\n")
         }
         Some(Step::Volumes) => restore_volumes(&flags, &flags.server_settings()?, "is it running?").await,
     }
@@ -84,23 +83,22 @@ pub async fn run(flags: SiteFlags) -> Result<()> {
 async fn with_service(flags: &SiteFlags) -> Result<()> {
     let service = ServerService::find(&flags.data_dir()?)?.context(NO_SERVICE)?;
     let settings = service.settings()?;
-    let mut lacking = settings.lacking(flags.destination_settings()?)?;
+    settings.check_place(&flags.destination_values()?)?;
     if let Some(name) = &flags.node_name {
         let own = settings.node_name(Some(name))?;
         ensure!(own == name.0, "the service has the node name {own}");
-        lacking.extend(settings.lacking([("node-name", own)].into())?);
     }
     let snapshot = SiteSnapshot::find(flags).await?;
 
     // A restart would make the restores of an interrupted run begin again.
-    if snapshot.is_restored() && lacking.is_empty() && try_server(kubeconfig(flags, &settings), None).await.is_ok() {
+    let is_set_up = flags.is_destination_known()? && (flags.node_name.is_none() || settings.has_node_name());
+    if snapshot.is_restored() && is_set_up && try_server(kubeconfig(flags, &settings), None).await.is_ok() {
         print(ALREADY_RESTORED)?;
         return restore_volumes(flags, &settings, &service.log_hint()).await;
     }
 
-    if !snapshot.is_restored() {
-        service.stop();
-    }
+    // A running server would overwrite what this command leaves for it.
+    service.stop();
     if let Err(error) = restore_snapshot(flags, &snapshot).await {
         // A refusal has changed nothing, and the cluster that is here may be in use.
         if skiff_recovery::refuse_incomplete(&flags.data_dir()?.join("server")).is_ok()
@@ -111,9 +109,8 @@ async fn with_service(flags: &SiteFlags) -> Result<()> {
         return Err(error);
     }
 
-    if !lacking.is_empty() {
-        print(format!("wrote the destination's settings to {}\n", settings.store(&lacking)?.display()))?;
-    }
+    flags.hand_over_destination()?;
+    flags.hand_over_name()?;
     print("starting the service\n")?;
     service.restart()?;
     restore_volumes(flags, &settings, &service.log_hint()).await

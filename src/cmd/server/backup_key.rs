@@ -21,6 +21,7 @@ use skiff_object::kind::{NAMESPACE, SECRET};
 use skiff_object::tree::json;
 use skiff_object::{ObjectRef, Tree, TreePath};
 use skiff_security::join::JoinToken;
+use skiff_store::Store;
 
 const SYSTEM: &str = "kube-system";
 const RESEAL_RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
@@ -37,6 +38,7 @@ static KEY_UNVERIFIED: Fault = Fault::warning(
 pub struct KeySecret {
     pub client: Client,
     pub tokens: Arc<JoinTokens>,
+    pub store: Store,
 }
 
 impl KeySecret {
@@ -86,6 +88,10 @@ impl KeyStore for KeySecret {
         Box::pin(self.put(KEY_SECRET, &key.version, data))
     }
 
+    fn decides(&self) -> bool {
+        self.store.is_alone() || self.store.leads()
+    }
+
     fn read_rotations(&self) -> BoxFuture<'_, Result<RotationState, KeyError>> {
         Box::pin(async move {
             let stored = self.client.find(&SECRET, SYSTEM, LATER_KEYS_SECRET).await?;
@@ -124,6 +130,8 @@ pub async fn reseal_soon(repositories: &Repositories) {
 async fn reseal_after_rotations(repositories: &Repositories, tokens: &JoinTokens) {
     let mut rotations = tokens.rotations();
     let mut failures = 0;
+    // The previous destination may have raised it.
+    let _raised = KEY_UNVERIFIED.clear_on_drop();
     loop {
         if let Err(error) = repositories.reseal().await {
             failures += 1;
@@ -175,7 +183,8 @@ mod tests {
     async fn the_offered_token_is_deleted_and_the_key_stays() {
         let world = skiff_apiserver::testing::world().await;
         let folder = tempfile::tempdir().unwrap();
-        let secret = KeySecret { client: client(&world), tokens: credentials(folder.path(), &world.api.store).1 };
+        let store = world.api.store.clone();
+        let secret = KeySecret { client: client(&world), tokens: credentials(folder.path(), &store).1, store };
         world.ok("POST /api/v1/namespaces", json!({"metadata": {"name": SYSTEM}})).await;
         secret.write(&StoredKey { sealed: b"key".to_vec(), ..StoredKey::default() }).await.unwrap();
 

@@ -29,7 +29,7 @@ use skiff_volume_gateway::LocalGateway;
 
 /// Starts the tasks that keep this server's files, certificates and reports current.
 pub fn start_upkeep(server: &Server) -> Result<()> {
-    let Server { config, api, pki, peer_client, client, http, clock, .. } = server;
+    let Server { config, api, pki, client, http, clock, .. } = server;
     let store = &api.store;
     if config.advertise_address.is_loopback() && config.run_node {
         tracing::warn!(
@@ -47,14 +47,10 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
         metrics::start(api, http, config.run_node.then(|| config.node.name.clone()), clock.clone());
     }
 
-    if let Some(backups) = &server.repositories {
-        super::backup_key::follow_token(http, backups.clone(), server.tokens.clone());
-    }
-
     let kubeconfig = Kubeconfig::from(config);
     let signer = pki.clone();
     full_disk::write_when_possible(http, "the kubeconfig", move || kubeconfig.write(&signer))?;
-    server_addresses::follow(http, config, pki.clone(), peer_client.clone(), clock.clone());
+    server_addresses::follow(http, server);
 
     let node = config.node.name.clone();
     let recorder = EventRecorder::start(http, client.clone(), clock.clone(), "skiff", &node);
@@ -118,6 +114,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         process: skiff_status::Process::of_server(config),
         data_dir: config.data_dir.clone(),
         node: config.node.clone(),
+        shared: server.settings.current(),
         network: config.network.clone(),
         components: config.components.clone(),
         control_plane: true,
@@ -135,7 +132,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         children,
         backup_gateway: Arc::new(LocalGateway {
             node: config.node.name.clone(),
-            repositories: server.repositories.clone(),
+            repositories: server.backups.repositories(),
         }),
         api_relay: server_addresses::api_shortcut(scope, config),
         ips: addresses::follow(scope, &config.node, &config.network.cluster_cidrs),

@@ -3,7 +3,7 @@
 //! The order is store, API, listener, bootstrap objects, controllers and scheduler, node. They stop in reverse order.
 
 mod backup_key;
-mod backups;
+pub(super) mod backups;
 mod bootstrapping;
 mod components;
 mod dashboard;
@@ -27,7 +27,6 @@ use super::server_addresses;
 use super::signals::Signals;
 use skiff_apiserver::Api;
 use skiff_apiserver::authn::{Authn, Trust};
-use skiff_backup::repositories::Repositories;
 use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::health::Fault;
 use skiff_base::rand::RandRef;
@@ -46,6 +45,7 @@ use skiff_kubelet::shutdown::Shutdown;
 use skiff_recovery::drill;
 use skiff_sandbox::Children;
 use skiff_security::pki::Pki;
+use skiff_site_settings::SettingsServer;
 use skiff_store::Store;
 
 /// Grace period for requests and controllers when the server stops.
@@ -58,14 +58,13 @@ static DRILL_NOT_ENDED: Fault = Fault::error(
 );
 
 /// Runs until SIGTERM or SIGINT.
-pub async fn run(mut config: ServerConfig) -> Result<()> {
+pub async fn run(config: ServerConfig) -> Result<()> {
     telemetry::start(&config.log);
     let data_dir = config.data_dir.clone();
     let is_drill = drill::is_drill(&data_dir)?;
     if is_drill {
         tracing::warn!("this server is a restore drill: it writes no snapshots or backups to the destination");
         drill::refuse_returned_shares(&data_dir)?;
-        drill::restrict(&mut config);
         skiff_volumes::persistent::refuse_remote_volumes();
     }
 
@@ -157,8 +156,8 @@ pub struct Server {
     http: Scope,
     pub clock: ClockRef,
     pub rand: RandRef,
-    /// `None` without `--volume-backups`.
-    pub repositories: Option<Arc<Repositories>>,
+    pub settings: Arc<SettingsServer>,
+    pub backups: backups::Current,
     tokens: Arc<JoinTokens>,
     /// It is a copy that runs beside its original.
     pub is_drill: bool,

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 use tokio::net::TcpListener;
 
-use super::backup_key::KeySecret;
 use super::state::{Datastore, State};
 use super::{Server, Stages, authn, backups, dashboard, removal};
 use crate::cmd::auditing;
@@ -17,8 +16,6 @@ use skiff_apiserver::admission::ClusterDns;
 use skiff_apiserver::health::Page;
 use skiff_apiserver::post_start_hooks::Step;
 use skiff_apiserver::{self as api, Api, Settings, Setup};
-use skiff_backup::Backup;
-use skiff_backup::repositories::Repositories;
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::{RandRef, SystemRand};
 use skiff_base::service::{Scope, status};
@@ -28,17 +25,18 @@ use skiff_cluster::certificate_manager::ServerCertificates;
 use skiff_cluster::cluster::{ClusterServer, RemoteLeader};
 use skiff_cluster::dialer::ClusterDialer;
 use skiff_cluster::encryption::{self, Encryption};
-use skiff_cluster::join::{server::JoinServer, tokens::JoinTokens};
+use skiff_cluster::join::{InheritedImages, server::JoinServer, tokens::JoinTokens};
 use skiff_cluster::kubeconfig::Kubeconfig;
 use skiff_cluster::tunnel::TunnelServer;
 use skiff_config::ServerConfig;
 use skiff_config::components::{COREDNS, DASHBOARD};
-use skiff_config::images::ClusterImages;
 use skiff_object::User;
+use skiff_recovery::ServerKeys;
 use skiff_resources::Registry;
 use skiff_security::encryption::Keyring;
 use skiff_security::pki::Pki;
 use skiff_security::tls;
+use skiff_site_settings::{SettingsServer, duties};
 use skiff_status::{Neighbours, StatusServer};
 use skiff_store::Store;
 
@@ -52,7 +50,7 @@ pub async fn start(
     is_drill: bool,
     clock: ClockRef,
 ) -> Result<Server> {
-    let State { store, pki, token, peer_client, datastore } = state;
+    let State { store, pki, token, peer_client, datastore, has_run_before } = state;
     let rand = SystemRand::shared();
     // The audit log outlives the requests that it records.
     let audit = stages.next(root, "audit");
@@ -86,12 +84,35 @@ pub async fn start(
     let backend = Arc::new(InProcessBackend { api: api.clone(), leader });
     let client = Client::new(backend.clone(), User::named("system:apiserver", &["system:masters"]), "kube-apiserver");
     let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), Some(Kubeconfig::from(&config)));
-    let repositories = config.volume_backups.as_ref().map(|wanted| {
-        let secret = KeySecret { client: client.clone(), tokens: tokens.clone() };
-        let open = if is_drill { Repositories::read_only } else { Repositories::new };
-        open(wanted.destination.clone(), Box::new(secret), clock.clone())
-    });
-    let repositories = repositories.transpose()?;
+
+    let settings = skiff_site_settings::Setup {
+        config: &config,
+        store: store.clone(),
+        pki: &pki,
+        peers: peer_client.clone(),
+        clock: clock.clone(),
+        is_drill,
+        has_run_before,
+    };
+    let settings = SettingsServer::start(&http, settings).await?;
+    duties::watch_settings(&http, &settings);
+
+    // With the state in etcd, there are neither encryption keys nor snapshots.
+    let keys = keyring.clone().map(|keyring| ServerKeys::new(&config, &pki, tokens.clone(), keyring)).transpose()?;
+    let name = config.node.name.clone();
+    let backups = backups::Setup {
+        store: store.clone(),
+        client: client.clone(),
+        tokens: tokens.clone(),
+        keys,
+        clock: clock.clone(),
+        former_name: peer_client.directory().stored(store.id()).map(|member| member.name).filter(|it| *it != name),
+        name,
+        is_drill,
+        is_safe_mode: config.is_safe_mode,
+    };
+    let backups = backups.start(&http, settings.current());
+
     let server = Server {
         config,
         api,
@@ -103,17 +124,16 @@ pub async fn start(
         http,
         clock,
         rand,
-        repositories,
+        settings,
+        backups,
         tokens,
         is_drill,
     };
 
     let seed = server.config.server.as_ref().map(|url| Endpoint { host: url.host.clone(), port: url.port }.authority());
-    // With the state in etcd, there are neither encryption keys nor snapshots.
-    let snapshots = keyring.as_ref().map(|keyring| backups::start_snapshots(&server, keyring)).transpose()?;
-    let cluster = cluster_server(&server, keyring, snapshots.clone());
+    let cluster = cluster_server(&server, keyring);
     cluster.start(&server.http, seed.clone());
-    listen(&server, cluster, dialer, snapshots, listener)?;
+    listen(&server, cluster, dialer, listener)?;
     if is_new {
         removal::join_unless_removed(&server.peer_client, &store, seed).await?;
         server.api.is_closed.store(false, Ordering::Release);
@@ -167,11 +187,7 @@ fn start_api_controllers(api: &Arc<Api>, config: &ServerConfig, http: &Scope) {
 }
 
 /// What answers other servers and the administrative commands.
-fn cluster_server(
-    server: &Server,
-    keyring: Option<Arc<Keyring>>,
-    snapshots: Option<Arc<Backup>>,
-) -> Arc<ClusterServer> {
+fn cluster_server(server: &Server, keyring: Option<Arc<Keyring>>) -> Arc<ClusterServer> {
     let Server { config, api, pki, peer_client, tokens, .. } = server;
 
     if let (Some(keyring), Some(rules)) = (&keyring, &config.encryption.rules) {
@@ -181,7 +197,6 @@ fn cluster_server(
     }
     let encryption =
         keyring.map(|keyring| Encryption { keyring, store: api.store.clone(), peer_client: peer_client.clone() });
-    let destination = server.repositories.clone().map(|repositories| backups::Destination { repositories, snapshots });
 
     Arc::new(ClusterServer {
         certificates: server.certificates.clone(),
@@ -192,7 +207,7 @@ fn cluster_server(
         data_dir: config.data_dir.clone(),
         encryption,
         tokens: tokens.clone(),
-        sealed: destination.map(|it| Box::new(it) as _),
+        sealed: Some(Box::new(server.backups.clone())),
     })
 }
 
@@ -200,26 +215,35 @@ fn listen(
     server: &Server,
     cluster: Arc<ClusterServer>,
     dialer: Arc<ClusterDialer>,
-    snapshots: Option<Arc<Backup>>,
     listener: TcpListener,
 ) -> Result<()> {
     let Server { config, api, pki, client, clock, http, .. } = server;
-    let mut other_routes = backups::routes(server, cluster.clone(), snapshots.clone());
+    let tunnels = Arc::new(TunnelServer { api: api.clone(), dialer });
+    let of_settings = skiff_site_settings::routes(server.settings.clone(), cluster.clone(), tunnels.clone());
+    let mut other_routes = backups::routes(server, cluster.clone()).merge(of_settings);
     if config.components.has(&DASHBOARD) {
         other_routes = other_routes.merge(dashboard::routes(api.clone()));
     }
 
+    let shared = server.settings.current();
+    let images = shared.borrow().images.clone();
     let joining = JoinServer {
         pki: pki.clone(),
         network: config.network.clone(),
         disabled: skiff_config::cluster::disabled_names(&config.components),
-        images: ClusterImages::of(&config.node).into(),
+        images: InheritedImages {
+            embedded_registry: images.has_peers,
+            system_default_registry: images.default_registry,
+        },
         client: client.clone(),
         clock: clock.clone(),
         cluster,
-        tunnels: Arc::new(TunnelServer { api: api.clone(), dialer }),
+        tunnels,
     };
-    let _ = api.extension.set(StatusServer::start(http, config, Neighbours { joining, snapshots, other_routes })?);
+    let backups = server.backups.clone();
+    let snapshots = Box::new(move || backups.get().snapshots.clone());
+    let _ =
+        api.extension.set(StatusServer::start(http, config, Neighbours { joining, shared, snapshots, other_routes }));
 
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
     api::server::serve(api.clone(), listener, tls, config.node.containment.connection_limits(), http);

@@ -26,6 +26,8 @@ pub struct State {
     pub token: JoinToken,
     pub peer_client: PeerClient,
     pub datastore: Datastore,
+    /// The data directory had a cluster before this start.
+    pub has_run_before: bool,
 }
 
 pub enum Datastore {
@@ -41,6 +43,7 @@ pub async fn open(
     clock: ClockRef,
 ) -> Result<(ServerConfig, State)> {
     let server_dir = config.data_dir.join("server");
+    let has_run_before = server_dir.join("token").exists();
     let cluster::Prepared { network, joins, members } = cluster::prepare((&config).into()).await?;
     config.network = network;
     let directory = MemberDirectory::new();
@@ -79,7 +82,7 @@ pub async fn open(
     skiff_config::node_name::remember_for_server(&server_dir, &config.node.name);
     directory.open(store.clone());
     peer_client.open(member(&config, &store), &pki)?;
-    Ok((config, State { store, pki, token, peer_client, datastore }))
+    Ok((config, State { store, pki, token, peer_client, datastore, has_run_before }))
 }
 
 async fn reserve_ranges(stages: &mut Stages, config: &ServerConfig) -> Result<()> {

@@ -1,5 +1,6 @@
 //! The certificates and the join token of a server.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -45,6 +46,11 @@ pub async fn open_identities(
 
 /// Names and addresses in the server's certificate.
 pub fn sans(config: &MemberSettings) -> Vec<String> {
+    sans_with(config, &config.virtual_ips)
+}
+
+/// As [`sans`], with the virtual IPs that the cluster has now.
+pub fn sans_with(config: &MemberSettings, virtual_ips: &[IpAddr]) -> Vec<String> {
     let network = &config.network;
     let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost"].map(str::to_owned);
     let mut sans: Vec<String> = names.into();
@@ -52,5 +58,6 @@ pub fn sans(config: &MemberSettings) -> Vec<String> {
     sans.push(config.name.clone());
     sans.extend(["127.0.0.1".to_owned(), "::1".to_owned(), network.api_service_ip().to_string()]);
     sans.extend(config.own_sans.iter().cloned());
+    sans.extend(virtual_ips.iter().map(ToString::to_string));
     sans
 }

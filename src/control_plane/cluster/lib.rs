@@ -11,6 +11,7 @@ pub mod founding;
 pub mod identities;
 pub mod join;
 pub mod kubeconfig;
+pub mod sealed_record;
 pub mod settings;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

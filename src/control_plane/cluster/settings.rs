@@ -18,6 +18,8 @@ pub struct MemberSettings {
     pub name: String,
     /// The addresses and names of its certificate, besides `name` and those that every server has.
     pub own_sans: Vec<String>,
+    /// The virtual IPs of the API, which its certificate has too.
+    pub virtual_ips: Vec<IpAddr>,
     /// A server of the cluster to join.
     pub server: Option<ServerUrl>,
     pub token: Option<SecretText>,

@@ -120,7 +120,7 @@ impl From<&Config> for skiff_runtime::containerd::Config {
         Self {
             data_dir: config.data_dir.clone(),
             paths: config.paths(),
-            registries: config.images.registries.clone(),
+            images: config.images.clone(),
             cgroup_driver: config.cgroup_driver,
             default_runtime: config.default_runtime,
             pause_image: config.pause_image.clone(),

@@ -197,7 +197,7 @@ fn config_in(dir: &Path) -> Config {
         runtime_endpoint: Some(dir.join(server::SOCKET)),
         default_runtime: None,
         pause_image: None,
-        images: ImageSources { registries: Default::default(), default_registry: None, has_peers: false },
+        images: ImageSources::default(),
         logging: None,
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         connection_limits: Limits::anonymous(1, 1, WhenFull::Refuse),

@@ -89,7 +89,8 @@ pub fn unanswered_requests(snap: &Snapshot) -> Vec<ObjectEvent> {
                 is_dns1123_subdomain(name).is_empty() && snap.object(&SECRET.key(source.namespace(), name)).is_none()
             };
             if claims.iter().any(|claim| matches!(&claim.secret, SecretUse::Requested(name) if is_missing(name))) {
-                let why = "automatic certificates are off: start the servers with --acme-email or --local-ca-domains";
+                let why =
+                    "automatic certificates are off: set --acme-email or --local-ca-domains with `skiff config set`";
                 warnings.push(source.warning("CertificateRefused", why));
             }
         }

@@ -49,16 +49,7 @@ impl Directory {
             if root.join(VOLUMES).is_dir() {
                 return Ok(());
             }
-            // Without these tables, nothing says that a mount is expected.
-            let fstab = fs::read_to_string("/etc/fstab").unwrap_or_default();
-            if let Ok(table) = mounts::read()
-                && let Some(point) = missing_mount(root, &fstab, &table)
-            {
-                return Err(Error::NotMounted(point));
-            }
-            if !root.is_dir() {
-                return Err(Error::NoDirectory(root.to_owned()));
-            }
+            check_mounted(root)?;
 
             let device = |path: &Path| fs::metadata(path).map(|data| data.dev()).ok();
             if device(root) == device(Path::new("/")) {
@@ -72,6 +63,17 @@ impl Directory {
     /// Fails unless this is a destination.
     pub async fn check(&self) -> Result<(), Error> {
         self.blocking(check_present).await
+    }
+
+    /// Fails unless files could be written here.
+    pub async fn check_writable(&self) -> Result<(), Error> {
+        self.blocking(|root| {
+            let used = Some(root.join(VOLUMES)).filter(|folder| folder.is_dir());
+            let path = used.map_or_else(|| check_mounted(root).map(|()| root.to_owned()), Ok)?;
+            rustix::fs::access(&path, rustix::fs::Access::WRITE_OK)
+                .map_err(|it| Error::File { path, source: it.into() })
+        })
+        .await
     }
 
     /// Deletes what crashes have left.
@@ -213,6 +215,17 @@ impl Directory {
         };
         tokio::time::timeout(TIMEOUT, run).await.unwrap_or_else(|_| Err(Error::Hung(self.root.clone())))
     }
+}
+
+fn check_mounted(root: &Path) -> Result<(), Error> {
+    // Without these tables, nothing says that a mount is expected.
+    let fstab = fs::read_to_string("/etc/fstab").unwrap_or_default();
+    if let Ok(table) = mounts::read()
+        && let Some(point) = missing_mount(root, &fstab, &table)
+    {
+        return Err(Error::NotMounted(point));
+    }
+    if root.is_dir() { Ok(()) } else { Err(Error::NoDirectory(root.to_owned())) }
 }
 
 fn check_present(root: &Path) -> Result<(), Error> {

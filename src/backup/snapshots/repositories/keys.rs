@@ -29,6 +29,11 @@ pub trait KeyStore: Send + Sync {
     fn write<'a>(&'a self, key: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>>;
     fn delete_offered_token(&self) -> BoxFuture<'_, Result<(), KeyError>>;
 
+    /// Whether this server may take an empty directory for a new destination. On another, the share may not be mounted.
+    fn decides(&self) -> bool {
+        true
+    }
+
     /// A store without this method and the next one leaves the later keys to the destination alone.
     fn read_rotations(&self) -> BoxFuture<'_, Result<RotationState, KeyError>> {
         Box::pin(async { Ok(RotationState::default()) })
@@ -164,7 +169,8 @@ pub(super) async fn synchronize(
 
     let destination = storage.locate(VOLUMES);
     let is_in_use = state.stored.is_some() || if_missing == IfMissing::Create;
-    if let Some(directory) = storage.directory().filter(|_| is_in_use && stored.destination != destination) {
+    let is_new = is_in_use && stored.destination != destination;
+    if let Some(directory) = storage.directory().filter(|_| is_new && store.decides()) {
         directory.prepare().await?;
     }
     let copies = match copies(storage, &state.cluster).await {

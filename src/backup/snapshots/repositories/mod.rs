@@ -11,6 +11,7 @@ mod generations;
 mod keys;
 mod later_keys;
 mod locks;
+mod probe;
 mod rest;
 mod storage;
 mod ticket;
@@ -42,6 +43,7 @@ pub use error::Error;
 pub(crate) use generations::Generation;
 pub use keys::{KEY_SECRET, KeyState, KeyStore, StoredKey, TOKEN_SECRET};
 pub use later_keys::{LATER_KEYS_SECRET, RotationState};
+pub use probe::{Part, prepare_new_directory};
 pub use storage::Storage;
 
 /// Locks, keys and configurations are far smaller.

@@ -121,7 +121,7 @@ pub enum S3Error {
 
 impl S3Error {
     /// Whether it lasts until somebody changes the settings, the bucket or the clock.
-    pub(crate) fn is_permanent(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
             Self::Address { .. } | Self::Bucket { .. } | Self::Tls { .. } => true,
             // The refusals with a known remedy.

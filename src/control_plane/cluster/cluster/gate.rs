@@ -11,7 +11,7 @@ use skiff_store::Store;
 
 /// Something that servers and witnesses of a release before `since` would get wrong.
 #[derive(Clone, Copy)]
-pub(crate) struct Feature {
+pub struct Feature {
     name: &'static str,
     since: Release,
 }
@@ -19,7 +19,7 @@ pub(crate) struct Feature {
 /// The members that keep the gate closed.
 #[derive(Debug, thiserror::Error)]
 #[error("{feature} needs skiff {since} on all servers: upgrade or remove {} first", members.join(", "))]
-pub(crate) struct Closed {
+pub struct Closed {
     feature: &'static str,
     since: Release,
     members: Vec<String>,
@@ -30,6 +30,8 @@ impl Feature {
     pub const ROTATION: Self = Self { name: "a rotation", since: Release::new(0, 5) };
     /// An earlier release would take the taint of a fenced node for an administrator's word that the machine is off.
     pub const FAILOVER: Self = Self { name: "fail-over", since: Release::new(0, 5) };
+    /// An earlier release would go on with its own flags whenever it leads.
+    pub const SETTINGS: Self = Self { name: "`skiff config`", since: Release::new(0, 6) };
 
     /// Fails until all other members have been upgraded far enough.
     pub fn check(self, store: &Store, directory: &MemberDirectory) -> Result<(), Closed> {

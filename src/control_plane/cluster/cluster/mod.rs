@@ -21,7 +21,7 @@ mod witness;
 use serde::{Deserialize, Serialize};
 
 pub use failover::failover_obstacle;
-pub(crate) use gate::Feature;
+pub use gate::Feature;
 pub(crate) use join::JoinServerRequest;
 pub use join::{Prepared, prepare};
 pub use join_members::join_members;

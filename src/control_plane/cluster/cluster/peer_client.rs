@@ -142,6 +142,11 @@ impl PeerClient {
         }
     }
 
+    /// Records the names that this server's certificate has from now on.
+    pub fn advertise_names(&self, sans: Vec<String>) {
+        self.0.member.send_if_modified(|own| std::mem::replace(&mut own.sans, sans) != own.sans);
+    }
+
     /// Sends a request to server `to`.
     pub async fn post(&self, to: u64, path: &str, body: Bytes) -> Result<Bytes, Undelivered> {
         let address = self.0.directory.address(to).ok_or_else(|| unknown_address(to))?;

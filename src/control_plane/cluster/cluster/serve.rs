@@ -55,7 +55,6 @@ pub struct ClusterServer {
     /// `None` if the state is in etcd.
     pub encryption: Option<Encryption>,
     pub tokens: Arc<JoinTokens>,
-    /// `None` without `--volume-backups`.
     pub sealed: Option<Box<dyn SealedWithToken>>,
 }
 
@@ -137,6 +136,11 @@ impl ClusterServer {
     /// Opens the `routes` of another component to administrators only.
     pub fn for_administrators(self: Arc<Self>, routes: Router) -> Router {
         routes.route_layer(from_fn_with_state((self, AllowedClients::Administrators), check))
+    }
+
+    /// Opens the `routes` of another component to servers and witnesses only.
+    pub fn for_servers(self: Arc<Self>, routes: Router) -> Router {
+        routes.route_layer(from_fn_with_state((self, AllowedClients::Servers), check))
     }
 
     async fn check(&self, allowed: AllowedClients, progress: &RequestState, headers: &HeaderMap) -> Result<(), Status> {

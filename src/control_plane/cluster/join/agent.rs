@@ -16,7 +16,7 @@ use http::header;
 use http_body_util::Full;
 use serde::{Deserialize, Serialize};
 
-use super::{AUTHORITIES, InheritedImages, JoinRequest, JoinResponse, NODE, NODE_AT_START, predecessor};
+use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, NODE_AT_START, predecessor};
 use crate::settings::AgentSettings;
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
@@ -73,7 +73,6 @@ pub struct JoinedNode {
     pub network: NetworkConfig,
     /// The names of the packaged components that the servers disable.
     pub disabled: BTreeSet<String>,
-    pub images: InheritedImages,
     /// All this is from an earlier start.
     pub is_offline: bool,
     /// The agent's token has turned out to be the server token.
@@ -708,7 +707,6 @@ fn joined(config: &AgentSettings, files: &AgentFiles, answer: JoinResponse) -> R
         client_ca: answer.client_ca,
         network: answer.network.into(),
         disabled: answer.disabled,
-        images: answer.images,
         is_offline: false,
         has_server_token: answer.has_server_token,
     })

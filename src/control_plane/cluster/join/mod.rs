@@ -72,7 +72,7 @@ struct JoinResponse {
     has_server_token: bool,
 }
 
-/// The settings of images that agents inherit from the server that they join.
+/// An agent of 0.5 takes these settings of the cluster from its join response.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct InheritedImages {

@@ -20,7 +20,7 @@ pub struct Problem {
 impl Problem {
     pub(crate) fn pool_missing(kept: &[IpAddr]) -> Self {
         let message = format!(
-            "The Service keeps {}, although the leading server's --servicelb-pool lacks it. For the addresses of the \
+            "The Service keeps {}, although --servicelb-pool lacks it. For the addresses of the \
              nodes, set the annotation {POOL_ANNOTATION}={NODES_POOL}",
             servicelb::message(kept)
         );

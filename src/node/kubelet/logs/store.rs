@@ -11,7 +11,7 @@ use super::forward::Destination;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub limits: Limits,
-    pub destination: Option<Destination>,
+    pub destination: tokio::sync::watch::Receiver<Option<Destination>>,
 }
 
 #[derive(Clone, Copy, Debug)]

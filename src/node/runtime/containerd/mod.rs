@@ -45,6 +45,7 @@ use self::default_runtime::DefaultRuntime;
 use self::environment::Environment;
 use self::shim::ShimChoice;
 use crate::cgroup_driver::CgroupDriver;
+use crate::images::context::ImageSources;
 use crate::registries::Registries;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{FileError, is_disk_full, write_atomic};
@@ -77,7 +78,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 pub struct Config {
     pub data_dir: PathBuf,
     pub paths: Paths,
-    pub registries: Registries,
+    pub images: ImageSources,
     /// `None` detects the driver.
     pub cgroup_driver: Option<CgroupDriver>,
     /// Runtime handler of pods without a RuntimeClass. `None` is crun or runc.
@@ -146,14 +147,27 @@ pub fn supervise(scope: &Scope, config: impl Into<Config>) -> CancellationToken 
     let waiting = settled.clone();
     scope.supervise("containerd", move || {
         let (config, unsettled) = (config.clone(), settled.clone().drop_guard());
-        async move { run(&config, unsettled).await.map_err(|error| ErrorChain(&error).to_string()) }
+        async move { follow_registries(&config, unsettled).await.map_err(|error| ErrorChain(&error).to_string()) }
     });
     waiting
 }
 
-/// Adopts or starts containerd, and returns when it exits.
-async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
-    let Config { paths, registries, .. } = config;
+/// Runs containerd until it exits. New mirrors take effect in the running containerd, and new credentials replace it.
+async fn follow_registries(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
+    let mut settings = config.images.0.clone();
+    let mut unsettled = Some(unsettled);
+    loop {
+        let current = settings.borrow_and_update().clone();
+        tokio::select! {
+            ended = run(config, &current.registries, unsettled.take()) => return ended,
+            Ok(()) = settings.changed() => (),
+        }
+    }
+}
+
+/// Adopts or starts containerd, and returns when it exits. containerd keeps running if the future is dropped.
+async fn run(config: &Config, registries: &Registries, unsettled: Option<DropGuard>) -> Result<(), StartError> {
+    let paths = &config.paths;
     let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
     let program = find_program("containerd").ok_or(StartError::Missing)?;
     let default_runtime = choose_default_runtime(config, driver).await?;

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio::sync::watch;
+
 use super::records::PullRecords;
 use crate::registries::Registries;
 use skiff_base::clock::ClockRef;
@@ -34,8 +36,8 @@ impl Context {
 }
 
 /// Where images come from, besides the registries in their names.
-#[derive(Clone, Debug)]
-pub struct ImageSources {
+#[derive(Clone, Debug, Default)]
+pub struct ImageSettings {
     pub registries: Registries,
     /// Imported images also get a name in this registry.
     pub default_registry: Option<String>,
@@ -43,9 +45,24 @@ pub struct ImageSources {
     pub has_peers: bool,
 }
 
+/// The [`ImageSettings`] of a node, which may change while it runs.
+#[derive(Clone, Debug)]
+pub struct ImageSources(pub watch::Receiver<Arc<ImageSettings>>);
+
 impl ImageSources {
+    pub fn now(&self) -> Arc<ImageSettings> {
+        self.0.borrow().clone()
+    }
+
     /// Whether images of `registry` are copied from and served to other nodes.
     pub fn shares(&self, registry: &str) -> bool {
-        self.has_peers && self.registries.is_shared(registry)
+        let settings = self.now();
+        settings.has_peers && settings.registries.is_shared(registry)
+    }
+}
+
+impl Default for ImageSources {
+    fn default() -> Self {
+        Self(watch::channel(Arc::default()).1)
     }
 }

@@ -135,7 +135,7 @@ fn archives(dir: &Path) -> BTreeMap<String, PathBuf> {
 
 fn stamp_of(ctx: &Context, path: &Path) -> Option<String> {
     let meta = path.metadata().ok().filter(|meta| meta.is_file() && meta.len() > 0)?;
-    let registry = ctx.sources.default_registry.as_deref().unwrap_or_default();
+    let registry = ctx.sources.now().default_registry.clone().unwrap_or_default();
     Some(format!("{} {}.{} {registry}", meta.len(), meta.ctime(), meta.ctime_nsec()))
 }
 
@@ -161,7 +161,7 @@ async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
                 tracing::warn!("skipping {name} in {}: it is built for another platform", path.display());
                 continue;
             }
-            let second = ctx.sources.default_registry.as_deref().map(|registry| name.with_registry(registry));
+            let second = ctx.sources.now().default_registry.as_deref().map(|registry| name.with_registry(registry));
             for name in [name].into_iter().chain(second) {
                 naming::publish(ctx, &store, &name, &target).await?;
                 names.push(name.to_string());

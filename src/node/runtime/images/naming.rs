@@ -42,7 +42,7 @@ pub async fn pull(
 ) -> Result<String, String> {
     let original = Reference::parse(name);
     let mut earlier = String::new();
-    if let Some(alias) = ctx.sources.registries.rewrite(&original) {
+    if let Some(alias) = ctx.sources.now().registries.rewrite(&original) {
         match ctx.cri.pull(&alias.to_string(), auth.clone(), Some(sandbox.clone())).await {
             Ok(id) => return rename(ctx, &alias, &original).await.map(|()| id).map_err(|error| error.to_string()),
             Err(error) => earlier = format!("; rewritten to {}: {}", alias.repository, error.message()),

@@ -12,7 +12,7 @@ const HEADER: &str = "# Written by skiff from registries.yaml; changes made here
 impl Registries {
     /// Updates containerd's `certs.d`. Files that skiff did not write are kept.
     pub(crate) fn write_hosts(&self, dir: &Path) -> Result<(), FileError> {
-        let files = self.hosts_files();
+        let files = self.write_copies(dir)?.hosts_files();
         let is_ours = |file: &Path| std::fs::read(file).is_ok_and(|text| text.starts_with(HEADER.as_bytes()));
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             let file = entry.path().join("hosts.toml");

@@ -3,6 +3,7 @@
 //! The containerd of k3s is patched for rewrites. With a stock containerd, the kubelet pulls the rewritten name from an
 //! alias registry that has only the mirror's endpoints, and renames the image.
 
+mod copies;
 mod file;
 pub(crate) mod hosts;
 
@@ -27,6 +28,8 @@ pub struct Registries {
     configs: BTreeMap<String, HostConfig>,
     /// Do not fall back to a registry that has mirrors.
     pub mirrors_only: bool,
+    /// The content of the certificates and keys that `configs` names, by their paths.
+    copies: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Default)]

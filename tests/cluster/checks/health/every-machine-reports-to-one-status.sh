@@ -29,6 +29,6 @@ is "the status of the agent" "$of_agent" "$(found 4)"
 rm $D/2/agent/pod-manifests/typo.yaml $D/3/filler $D/4/agent/images/cut.tar; kill "$(cat $D/other.pid)"
 shows 1 '' "the status after the cure"
 
-lab stop $L 2; printf '%s\n' --alert-url http://127.0.0.1:9/ >>$D/2.args; lab start $L 2
-is "a receiver on one server" yes "$(works 'problems | grep "AlertsDiffer.*not set on n1, n3"')"
+lab stop $L 2; printf '%s\n' --event-ttl 2h >>$D/2.args; lab start $L 2
+is "a setting on one server" yes "$(works 'problems | grep "SettingsDiffer.*n1 differs from n2 in --event-ttl"')"
 tally

@@ -40,6 +40,11 @@ impl Delivery {
         Self { destination, next_warning: Instant::now(), rejected: 0, failing_since: None, problems }
     }
 
+    /// Ends the problem of a destination that is no longer wanted.
+    pub fn forget(problems: &Problems) {
+        problems.set(NOT_FORWARDED, None);
+    }
+
     /// `send` makes one attempt with some of the `count` lines.
     pub async fn deliver<F: Future<Output = Reply>>(&mut self, count: usize, mut send: impl FnMut(Range<usize>) -> F) {
         // The next part is last.

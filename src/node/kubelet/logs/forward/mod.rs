@@ -37,9 +37,26 @@ metrics! { Kubelet:
     LOST: Counter = "skiff_log_forward_lost_bytes_total" [] "Size of the logs that were removed before they were forwarded.";
 }
 
-/// Forwards logs until it is dropped, if there is a destination.
+/// Forwards logs until it is dropped, whenever there is a destination.
 pub async fn run(ctx: ContextRef, scope: Scope) {
-    let Some(destination) = ctx.config.logging.as_ref().and_then(|config| config.destination.as_ref()) else { return };
+    let Some(mut wanted) = ctx.config.logging.as_ref().map(|config| config.destination.clone()) else { return };
+    loop {
+        let destination = wanted.borrow_and_update().clone();
+        let connections = scope.owned_child("log receiver");
+        let forwarding = async {
+            match &destination {
+                Some(destination) => forward(ctx.clone(), &connections, destination).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = forwarding => (),
+            Ok(()) = wanted.changed() => Delivery::forget(&ctx.config.problems),
+        }
+    }
+}
+
+async fn forward(ctx: ContextRef, scope: &Scope, destination: &Destination) {
     let files = &ctx.log_history.files;
     let mut reader = Reader::new(files.clone(), ctx.paths.kubelet.join("log-offsets.json"));
     let receiver = destination.digest();
@@ -67,7 +84,7 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
                 break;
             }
             let lines = encode::lines(&batch);
-            let send = |part| destination.send(&scope, &ctx.config.node_name, &lines[part], ctx.now());
+            let send = |part| destination.send(scope, &ctx.config.node_name, &lines[part], ctx.now());
             let mut delivering = pin!(delivery.deliver(lines.len(), send));
             while timeout_at(next_survey, &mut delivering).await.is_err() {
                 (reader, ()) = blocking(reader, Reader::survey).await;
