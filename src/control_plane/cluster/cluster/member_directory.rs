@@ -15,6 +15,8 @@ use skiff_store::{Action, Command, Expect, KeyRange, MemberStatus, Payload, Stor
 
 /// A refused server has no leader, and so calls the others much more often than this.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(15);
+/// Servers that look for each other call much more often than this.
+const FIRST_HAND_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Finds servers by their member ID.
 #[derive(Default)]
@@ -22,6 +24,8 @@ pub struct MemberDirectory {
     store: OnceLock<Store>,
     /// Addresses from requests. They are newer than the stored ones, or not stored yet.
     learned: Mutex<BTreeMap<u64, Member>>,
+    /// When each server has last named its own address in a request.
+    called: Mutex<BTreeMap<u64, Instant>>,
     /// The servers whose last request was refused for its version.
     refused: Mutex<BTreeMap<u64, Refusal>>,
 }
@@ -47,8 +51,17 @@ impl MemberDirectory {
         }
     }
 
+    /// Records what another server believes of `member`, unless `member` itself has just called from elsewhere.
+    pub(super) fn learn_from_hearsay(&self, member: Member) {
+        let called = self.called.lock().get(&member.number()).copied();
+        if called.is_none_or(|at| at.elapsed() >= FIRST_HAND_LIFETIME) {
+            self.learn(member);
+        }
+    }
+
     /// Records that server `id` sent a request from `address`.
     pub(crate) fn learn_address(&self, id: u64, address: &str) {
+        self.called.lock().insert(id, Instant::now());
         let mut learned = self.learned.lock();
         if learned.get(&id).is_none_or(|known| known.address != address) {
             learned.insert(id, Member { id: hex(id), address: address.to_owned(), ..Member::default() });
@@ -175,4 +188,23 @@ fn key(id: u64) -> Key {
 
 fn read(tree: &Tree) -> Option<Member> {
     from_tree(tree.get("spec")?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn hearsay_replaces_no_address_from_which_a_server_has_just_called() {
+        let directory = MemberDirectory::new();
+        let rumour = || Member { id: hex(2), address: "old:1".into(), ..Member::default() };
+
+        directory.learn_address(2, "new:1");
+        directory.learn_from_hearsay(rumour());
+        assert_eq!(directory.address(2).as_deref(), Some("new:1"));
+
+        tokio::time::advance(FIRST_HAND_LIFETIME).await;
+        directory.learn_from_hearsay(rumour());
+        assert_eq!(directory.address(2).as_deref(), Some("old:1"));
+    }
 }

@@ -4,6 +4,7 @@
 //! serves; a server updates its own when its address changes. Every request between servers carries the sender's
 //! address, so that a server that moved is found again by those it calls.
 
+mod beacon;
 mod departures;
 mod failover;
 mod gate;

@@ -164,8 +164,21 @@ impl PeerClient {
     pub(crate) async fn hello(&self, address: &str) -> Result<(), Undelivered> {
         let answer = self.post_to(address, HELLO, Bytes::new(), MESSAGES_TIMEOUT).await?;
         let members: Vec<Member> = serde_json::from_slice(&answer).unwrap_or_default();
-        members.into_iter().for_each(|member| self.0.directory.learn(member));
+        let own = self.0.member.borrow().id.clone();
+        for member in members.into_iter().filter(|member| member.id != own) {
+            self.0.directory.learn_from_hearsay(member);
+        }
         Ok(())
+    }
+
+    /// The answer to [`Self::hello`]. Without a leader, this server's member object cannot follow its address.
+    pub(super) fn known_servers(&self) -> Vec<Member> {
+        let own = self.0.member.borrow().clone();
+        let mut servers = self.0.directory.all();
+        for member in servers.iter_mut().filter(|member| member.id == own.id) {
+            member.address.clone_from(&own.address);
+        }
+        servers
     }
 
     /// Asks the server at `address` for the members without naming this one, so that a removed server gets an answer too.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::member_directory::put_command;
 use super::removal::{self, Record};
-use super::{MEMBER, Member, PeerClient};
+use super::{MEMBER, Member, PeerClient, beacon};
 use skiff_base::fs;
 use skiff_base::service::Scope;
 use skiff_object::Reason;
@@ -32,6 +32,11 @@ pub fn start(scope: &Scope, peer_client: PeerClient, store: Store, seed: Option<
     scope.supervise_with("peer discovery", state, |(peer_client, store, seed, removal)| {
         Box::pin(run(peer_client, store, seed.clone(), removal))
     });
+    if !store.is_external() {
+        scope.supervise_with("beacons of servers", (peer_client.clone(), store.clone()), |(peer_client, store)| {
+            Box::pin(beacon::answer(peer_client, store))
+        });
+    }
     scope.supervise_with("peer addresses", (peer_client, store, folder), |(peer_client, store, folder)| {
         Box::pin(keep_peers(peer_client, store, folder))
     });
@@ -85,6 +90,10 @@ async fn run(peer_client: &PeerClient, store: &Store, seed: Option<String>, remo
             Role::Follower { leader: None, .. } if store.is_alone() => None,
             Role::Follower { leader: None, .. } => {
                 call_all(peer_client, store.id(), seed.as_deref(), removal).await;
+                let is_lost = store.is_leaderless() && !store.is_external() && peer_client.rejection().is_none();
+                if let Some(own) = peer_client.own().filter(|_| is_lost) {
+                    beacon::send(&own).await;
+                }
                 Some(CALL_INTERVAL)
             }
             _ if is_registered || is_up_to_date(peer_client, store) => None,

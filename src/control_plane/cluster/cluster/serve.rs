@@ -139,6 +139,11 @@ impl ClusterServer {
         routes.route_layer(from_fn_with_state((self, AllowedClients::Administrators), check))
     }
 
+    /// Opens the `routes` of another component to the other servers only.
+    pub fn for_servers(self: Arc<Self>, routes: Router) -> Router {
+        routes.route_layer(from_fn_with_state((self, AllowedClients::Servers), check))
+    }
+
     async fn check(&self, allowed: AllowedClients, progress: &RequestState, headers: &HeaderMap) -> Result<(), Status> {
         let user = self.api.authn.authenticate(&HeaderMap::new(), &progress.peer.certificates, &progress.line.path);
         // Servers call each other several times a second, and what they forward was audited where it arrived.
@@ -193,7 +198,7 @@ impl ClusterServer {
     }
 
     /// The other members, as they have last described themselves.
-    pub(crate) fn other_servers(&self) -> Vec<Member> {
+    pub fn other_servers(&self) -> Vec<Member> {
         self.peer_client.directory().others(&self.api.store)
     }
 
@@ -325,7 +330,7 @@ async fn state(State(server): ServerState, body: Body) -> Result<Reply, Status> 
 }
 
 async fn hello(State(server): ServerState) -> Reply {
-    Reply::json(&server.peer_client.directory().all())
+    Reply::json(&server.peer_client.known_servers())
 }
 
 async fn health(State(server): ServerState) -> Result<Reply, Status> {

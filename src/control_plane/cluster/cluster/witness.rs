@@ -88,7 +88,7 @@ impl WitnessServer {
                 Ok(Reply::Json(health.describe().await))
             }
             None if path == STAGE => stage_here(&self.pki, &body).await,
-            None => Ok(Reply::json(&self.peer_client.directory().all())),
+            None => Ok(Reply::json(&self.peer_client.known_servers())),
             Some(ask) => {
                 let answer = self.store.answer(ask, &body);
                 answer.map(Reply::Bytes).map_err(|error| Status::bad_request(error.to_string()))
