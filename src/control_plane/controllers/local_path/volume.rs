@@ -203,19 +203,11 @@ fn refuse_unsupported(claim: &PersistentVolumeClaim, is_shared: bool) -> Result<
     if claim.spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
         return Err("volumeAttributesClassName is not supported".into());
     }
-    if is_shared {
-        return Ok(());
-    }
-    if claim.spec.selector.is_some() {
+    if !is_shared && claim.spec.selector.is_some() {
         return Err("spec.selector is not supported".into());
     }
-    match claim.spec.access_modes.iter().find(|mode| !matches!(mode.as_str(), "ReadWriteOnce" | "ReadWriteOncePod")) {
-        Some(mode) => Err(format!(
-            "access mode {mode} is not supported: a local volume is on one node, which allows ReadWriteOnce and \
-             ReadWriteOncePod"
-        )),
-        None => Ok(()),
-    }
+    // Every access mode is possible, because the volume's node affinity brings all its pods to one node.
+    Ok(())
 }
 
 /// Checks that a rendered path is specific to the claim, unless the class allows any path.
@@ -361,7 +353,6 @@ mod tests {
             claim[path] = value;
             made(claim, json!({})).unwrap_err()
         };
-        assert!(refused("spec.accessModes", json!(["ReadWriteMany"])).contains("ReadWriteMany is not supported"));
         assert!(refused("spec.volumeMode", json!("Block")).contains("Block"));
         assert!(refused("spec.selector", json!({})).contains("selector"));
         for field in ["spec.dataSource", "spec.dataSourceRef"] {
