@@ -10,6 +10,7 @@ mod status;
 pub mod tenants;
 #[cfg(test)]
 mod tests;
+mod uninstall;
 mod values;
 
 use std::time::Duration;
@@ -194,6 +195,9 @@ fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
             }
             if chart.is_deleting() && job.finished().is_some_and(|end| end.kind == "Complete") {
                 return set_finalizer(chart, false, plan);
+            }
+            if chart.is_deleting() && uninstall::is_waiting(snap, job) {
+                return uninstall::go_on_without(snap, chart, job, plan);
             }
             status::write(chart, Some(job.name()), status::failure(snap, chart, job), plan);
         }

@@ -49,9 +49,13 @@ fn container_failure(status: &ContainerStatus) -> Option<Failure> {
         let output = lines[start.unwrap_or(lines.len().saturating_sub(1))..].join("\n");
         return (end.exit_code != 0).then(|| (HELM_FAILED, format!("exit code {}: {output}", end.exit_code)));
     }
-    let waiting =
-        status.state.waiting.as_ref().filter(|it| it.reason.contains("Err") || it.reason.contains("Image"))?;
-    Some(("JobNotStarted", waiting.message.clone()))
+    start_failure(status).map(|why| ("JobNotStarted", why.to_owned()))
+}
+
+/// Why the kubelet cannot start the container.
+pub(super) fn start_failure(status: &ContainerStatus) -> Option<&str> {
+    let waiting = status.state.waiting.as_ref()?;
+    (waiting.reason.contains("Err") || waiting.reason.contains("Image")).then_some(&waiting.message)
 }
 
 /// Updates the status if it differs, and then records a failure as an event.
