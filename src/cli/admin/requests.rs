@@ -21,15 +21,16 @@ pub async fn connect(path: &Path) -> Result<RemoteBackend> {
     client(&login(path).await?).with_context(|| unusable(path))
 }
 
-/// The current context of the kubeconfig at `path`. That may be a list of files, as in `$KUBECONFIG`.
+/// The context of `--context`, or else the current one, in the kubeconfig at `path`. That may be a list of files, as in `$KUBECONFIG`.
 pub async fn read_kubeconfig(path: &Path) -> Result<Kubeconfig> {
     let path = path.to_owned();
-    Scope::blocking(move || Kubeconfig::read(&path).with_context(|| unusable(&path))).await
+    Scope::blocking(move || crate::context::read(&path).with_context(|| unusable(&path))).await
 }
 
 /// As [`read_kubeconfig`], with the credentials of its exec plugin or token file.
 pub async fn login(path: &Path) -> Result<Kubeconfig> {
     let kubeconfig = read_kubeconfig(path).await?;
+    crate::expiry::warn_once(&kubeconfig);
     Scope::blocking(move || kubeconfig.login(Stdin::Free)).await.with_context(|| unusable(path))
 }
 
@@ -37,7 +38,7 @@ fn unusable(path: &Path) -> String {
     format!("cannot use the kubeconfig {}", path.display())
 }
 
-fn client(kubeconfig: &Kubeconfig) -> Result<RemoteBackend> {
+pub fn client(kubeconfig: &Kubeconfig) -> Result<RemoteBackend> {
     let server: http::Uri = kubeconfig.server.parse().context("its server is not a URL")?;
     Ok(RemoteBackend::for_user(USER, kubeconfig.connector(Route::Server)?, server.path(), kubeconfig.headers()?))
 }

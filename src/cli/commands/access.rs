@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine};
 
+use super::kubeconfig::{check_url, document, is_loopback};
 use skiff_admin::output::print;
 use skiff_admin::{self as admin, table};
 use skiff_client::{Client, DeleteOptions};
@@ -88,48 +88,33 @@ async fn grant(flags: &GrantFlags) -> Result<()> {
         .context("cannot change the service account")?;
 
     eprintln!("{name} has the role {role} in the namespace {namespace} until {expires}");
-    print(to_yaml(&kubeconfig(cluster, namespace, name, issued.text("status.token"))))
+    let user = json!({"token": issued.text("status.token")});
+    print(to_yaml(&document(&format!("{name}@{namespace}"), cluster, user, Some(namespace))))
 }
 
 /// Returns the entry `cluster` for another machine's kubeconfig.
 async fn cluster(own: &Path, url: Option<&str>) -> Result<Tree> {
     let kubeconfig = admin::read_kubeconfig(own).await?;
-    let is_local = ["https://127.0.0.1:", "https://[::1]:", "https://localhost:"]
-        .iter()
-        .any(|it| kubeconfig.server.starts_with(it));
     let server = match url {
         Some(url) => {
-            ensure!(url.starts_with("https://") && url.parse::<http::Uri>().is_ok(), "--api-url must be an https URL");
+            check_url(url)?;
             url.to_owned()
         }
-        None if is_local => {
+        None if is_loopback(&kubeconfig.server) => {
             let address = super::ui::advertised_address(own).await;
             format!(
                 "https://{}",
                 address.context("cannot learn an address of the server for other machines: give --api-url")?
             )
         }
-        None => kubeconfig.server,
+        None => kubeconfig.server.clone(),
     };
 
-    let mut cluster = json!({"server": server});
-    if let Some(pem) = kubeconfig.authorities {
-        cluster.set("certificate-authority-data", BASE64_STANDARD.encode(pem));
+    let mut cluster = super::kubeconfig::cluster(&server, kubeconfig.authorities.as_deref());
+    if let Some(name) = kubeconfig.context.at("cluster.tls-server-name") {
+        cluster.set("tls-server-name", name.clone());
     }
     Ok(cluster)
-}
-
-fn kubeconfig(cluster: Tree, namespace: &str, name: &str, token: &str) -> Tree {
-    // A name of its own lets the holder merge the file with others.
-    let id = format!("{name}@{namespace}");
-    json!({
-        "apiVersion": "v1",
-        "kind": "Config",
-        "clusters": [{"name": id, "cluster": cluster}],
-        "users": [{"name": id, "user": {"token": token}}],
-        "contexts": [{"name": id, "context": {"cluster": id, "user": id, "namespace": namespace}}],
-        "current-context": id,
-    })
 }
 
 async fn list(kubeconfig: &Path) -> Result<()> {

@@ -19,7 +19,7 @@ use skiff_security::{read_pem, rotation};
 
 const RESTART: &str = "Restart the servers one at a time, then the agents. Containers keep running. Save a snapshot \
                        afterwards: older ones contain the old CAs.";
-const FINISH: &str = "Then distribute the new kubeconfig and restart the pods that use the API. Old CAs with other keys, and the old \
+const FINISH: &str = "Then distribute the new kubeconfig, which `skiff kubeconfig` prints on a server, and restart the pods that use the API. Old CAs with other keys, and the old \
                       tokens of service accounts, are trusted until `skiff certificate rotate-ca --finish`.";
 
 const COLUMNS: &[(&str, fn(&Row) -> String)] = &[
@@ -53,7 +53,11 @@ pub async fn run(command: CertificateCommand) -> Result<()> {
 
 fn print_list(data_dir: &Path, as_json: bool) -> Result<()> {
     let rows = list::read(data_dir, Timestamp::from_nanos(SystemClock::shared().wall_nanos()))?;
-    ensure!(!rows.is_empty(), "no certificates in {}: set --data-dir", data_dir.display());
+    ensure!(
+        !rows.is_empty(),
+        "no certificates in {}: run this on a server or an agent, with its --data-dir",
+        data_dir.display()
+    );
     match as_json {
         true => println!("{}", serde_json::to_string_pretty(&rows)?),
         false => print!("{}", table(&rows, COLUMNS)),

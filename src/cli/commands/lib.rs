@@ -6,6 +6,7 @@ pub mod access;
 pub mod certificate;
 pub mod check;
 pub mod help;
+pub mod kubeconfig;
 pub mod member;
 pub mod migrate;
 pub mod secrets_encrypt;

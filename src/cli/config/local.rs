@@ -1,10 +1,13 @@
 //! What the other subcommands take from the configuration of this machine's server or agent: where its files are.
 
+mod target;
+
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, value_parser};
 
@@ -14,25 +17,10 @@ use super::merge::{Merged, alternative, boolean, find_flag};
 use super::service::{self, ServiceCommand};
 use super::user::Defaults;
 use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, restored};
+use target::UserFiles;
+pub use target::{chosen_context, is_other_cluster};
 
 const CONFIG_VARIABLE: &str = "SKIFF_CONFIG_FILE";
-/// The subcommands that take settings from the files. `check` reads them as the server or agent does.
-const COMMANDS: [&str; 14] = [
-    "status",
-    "token",
-    "ui",
-    "wait",
-    "secrets-encrypt",
-    "certificate",
-    "migrate",
-    "member",
-    "snapshot",
-    "volume",
-    "restore",
-    "node",
-    "alert",
-    "access",
-];
 /// Settings that mean the same to the commands that read snapshots or backups as to the server, besides `s3-*`.
 const FOR_SNAPSHOTS: [&str; 6] =
     ["snapshot-dir", "token", "token-file", "secrets-encryption", "encryption-provider-config", "volume-backups"];
@@ -73,18 +61,38 @@ impl Installation {
     }
 }
 
-/// Adds `--config` to the subcommands that read the files.
+/// Whether a subcommand takes settings from the files. `check` reads them as the server or agent does.
+fn reads_files(command: &Command) -> bool {
+    let is_client = find_flag(command, "kubeconfig").is_some() || command.get_subcommands().any(reads_files);
+    is_client || command.get_name() == "migrate"
+}
+
+/// Adds `--config` to the subcommands that read the files, and `--context` beside every `--kubeconfig`.
 pub(crate) fn with_config_flag(cli: Command) -> Command {
     let flag = Arg::new("config").short('c').long("config").value_name("FILE").env(CONFIG_VARIABLE);
     let flag = flag.value_parser(value_parser!(PathBuf)).default_value(CONFIG_FILE).global(true);
     let flag = flag.help("Configuration file of the server, which provides defaults such as data-dir");
-    let cli = cli.mut_subcommand("restore", |command| command.next_help_heading(None::<&str>));
-    COMMANDS.into_iter().fold(cli, |cli, name| cli.mut_subcommand(name, |command| command.arg(flag.clone())))
+    cli.mut_subcommands(|command| match command.get_name() {
+        // It works on the machine that it restores, and its kubeconfig is that of the new server.
+        "restore" => command.next_help_heading(None::<&str>).arg(flag.clone()),
+        _ if reads_files(&command) => with_context_flag(command).arg(flag.clone()),
+        _ => command,
+    })
+}
+
+fn with_context_flag(command: Command) -> Command {
+    let command = command.mut_subcommands(with_context_flag);
+    let Some(kubeconfig) = find_flag(&command, "kubeconfig") else { return command };
+    let flag = Arg::new("context").long("context").value_name("NAME").global(kubeconfig.is_global_set());
+    // An unset variable of the shell must not select the current context.
+    let flag = flag.value_parser(NonEmptyStringValueParser::new()).help_heading(None::<&str>);
+    command.arg(flag.help("Context of the kubeconfig [default: the current one]"))
 }
 
 /// Adds the settings of the service and the files that the subcommand has a flag for, unless a flag or variable sets them.
 pub(crate) fn merge(cli: &Command, args: Vec<OsString>) -> Result<Vec<OsString>> {
-    merge_with(cli, args, listed_kubeconfigs(), &service::installed)
+    refuse_other_machine(cli, &args)?;
+    merge_with(cli, args, &UserFiles::find(), &service::installed)
 }
 
 /// `$KUBECONFIG`: a file, or several with `:` between them.
@@ -92,18 +100,45 @@ pub fn listed_kubeconfigs() -> Option<PathBuf> {
     std::env::var_os("KUBECONFIG").filter(|listed| !listed.is_empty()).map(PathBuf::from)
 }
 
+/// Explains why a command lacks the flags that choose a cluster.
+fn refuse_other_machine(cli: &Command, args: &[OsString]) -> Result<()> {
+    let name_of = |arg: &OsString| Some(arg.to_str()?.split('=').next()?.strip_prefix("--")?.to_owned());
+    let mut names = args.iter().take_while(|arg| *arg != "--").filter_map(name_of);
+    let Some(flag) = names.find(|name| name == "context" || name == "kubeconfig") else { return Ok(()) };
+
+    let mut command = cli;
+    let mut path = vec![cli.get_name()];
+    while let Some(inner) = args.get(path.len()).and_then(|name| command.find_subcommand(name)) {
+        if find_flag(command, &flag).is_some() {
+            return Ok(());
+        }
+        path.push(inner.get_name());
+        command = inner;
+    }
+    // clap reports a flag that stands before its subcommand.
+    let is_misplaced = args.iter().skip(path.len()).any(|arg| command.find_subcommand(arg).is_some());
+    if find_flag(command, &flag).is_some() || command.is_subcommand_required_set() || is_misplaced {
+        return Ok(());
+    }
+    let message = format!(
+        "`{}` takes no --{flag}: it works on the machine that it runs on, so run it on a machine of that cluster\n",
+        path.join(" ")
+    );
+    Err(clap::Error::raw(clap::error::ErrorKind::UnknownArgument, message).into())
+}
+
 fn merge_with(
     cli: &Command,
     mut args: Vec<OsString>,
-    listed: Option<PathBuf>,
+    user: &UserFiles,
     installed: &dyn Fn() -> Option<ServiceCommand>,
 ) -> Result<Vec<OsString>> {
-    let Some(name) = COMMANDS.into_iter().find(|name| args.get(1).is_some_and(|first| first == name)) else {
-        return Ok(args);
-    };
+    let outermost = args.get(1).and_then(|name| cli.find_subcommand(name));
+    let Some(name) = outermost.filter(|command| reads_files(command)).map(Command::get_name) else { return Ok(args) };
     // A required flag may be in a file. The final parse reports all errors, and prints the help.
-    let Ok(matches) = cli.clone().ignore_errors(true).try_get_matches_from(&args) else { return Ok(args) };
-    let (command, given) = innermost(cli, &matches);
+    let mut lenient = cli.clone().ignore_errors(true);
+    let Ok(matches) = lenient.try_get_matches_from_mut(&args) else { return Ok(args) };
+    let (command, given) = innermost(&lenient, &matches);
     let is_given = |flag: &str| {
         let source = find_flag(command, flag).and_then(|arg| given.value_source(arg.get_id().as_str()));
         matches!(source, Some(ValueSource::CommandLine | ValueSource::EnvVariable))
@@ -112,17 +147,23 @@ fn merge_with(
         |flag: &str| find_flag(command, flag).is_some() && !is_given(flag) && !alternative(flag).is_some_and(is_given);
 
     let Ok(Some(path)) = given.try_get_one::<PathBuf>("config") else { return Ok(args) };
-    // These choose by what runs on this machine.
-    let needs_kubeconfig = is_open("kubeconfig") && !matches!(name, "status" | "restore");
-    let reads_backups = matches!(name, "snapshot" | "restore") || command.get_name() == "restic-env";
+    let context = given.try_get_one::<String>("context").ok().flatten();
+    context.inspect(|name| target::choose_context(name));
+    // Without a kubeconfig, such a command works with the files of this machine.
+    let has_two_ways = find_flag(command, "kubeconfig").is_some() && find_flag(command, "data-dir").is_some();
+    let needs_kubeconfig = is_open("kubeconfig") && (!has_two_ways || context.is_some());
+    let asks_cluster = has_two_ways && name != "restore" && (is_given("kubeconfig") || context.is_some());
+    let reads_backups = (matches!(name, "snapshot" | "restore") || command.get_name() == "restic-env") && !asks_cluster;
     // `--config` on the command line names a server, and `$KUBECONFIG` may be left from work on another cluster.
     let names_server = name != "ui" && given.value_source("config") == Some(ValueSource::CommandLine);
     let names_data_dir = || given.value_source("data_dir") == Some(ValueSource::CommandLine);
     if name == "status" && (names_server || names_data_dir()) {
         args = with_flags(args, vec!["--names-machine".into()]);
     }
-    if let Some(listed) = listed.filter(|_| needs_kubeconfig && !names_server) {
-        return Ok(with_flags(args, vec![format!("--kubeconfig={}", listed.display())]));
+    // A context, and the user of the dashboard, are those that kubectl would take.
+    let as_kubectl = if context.is_some() || name == "ui" { user.first() } else { user.listed.as_deref() };
+    if let Some(own) = as_kubectl.filter(|_| needs_kubeconfig && !names_server) {
+        return Ok(with_flags(args, vec![kubeconfig_flag(own)]));
     }
     if !reads_backups && !is_open("data-dir") && !needs_kubeconfig {
         return Ok(args);
@@ -131,6 +172,7 @@ fn merge_with(
     // `--config` names a server, and these two commands have their own ways to find theirs.
     let has_own_file = given.value_source("config") != Some(ValueSource::DefaultValue);
     let service = (!has_own_file && !matches!(name, "status" | "migrate")).then(installed).flatten();
+    let has_service = service.is_some();
     // The variable also names the server for the commands that have no `--data-dir`.
     let of_variable = std::env::var_os("SKIFF_DATA_DIR").map(PathBuf::from);
     let data_dir = given.try_get_one::<PathBuf>("data_dir").ok().flatten().filter(|_| is_given("data-dir"));
@@ -156,10 +198,25 @@ fn merge_with(
     }
 
     let installation = Installation::of(&settings);
-    let has_own_kubeconfig =
-        name == "ui" && skiff_base::home::directory().is_some_and(|home| home.join(".kube/config").exists());
-    if needs_kubeconfig && !has_own_kubeconfig {
-        flags.push(format!("--kubeconfig={}", installation.kubeconfig.display()));
+    let names_place = has_own_file || named_dir.is_some() || ["snapshot-dir", "s3"].into_iter().any(is_given);
+    let user = if names_place { &UserFiles::default() } else { user };
+    // A command with an argument names the file or the claim that it is about.
+    let is_about_machine = is_open("data-dir")
+        && command.get_positionals().next().is_none()
+        && !matches!(name, "status" | "migrate" | "restore");
+    if needs_kubeconfig {
+        flags.push(kubeconfig_flag(user.or_that_of(&installation, has_service)?));
+    } else if is_about_machine && !has_two_ways {
+        user.refuse_other_than(&installation.data_dir)?;
+    } else if is_about_machine
+        && !asks_cluster
+        && let Some(own) = user.instead_of(&installation.data_dir)
+    {
+        // This fails if only `~/.kube/config` speaks against the cluster of this machine.
+        let own = if user.listed.is_some() { own } else { user.or_that_of(&installation, has_service)? };
+        return Ok(with_flags(args, vec![kubeconfig_flag(own)]));
+    } else if name == "status" && !asks_cluster {
+        user.note_other_than(&installation.data_dir);
     }
 
     if reads_backups {
@@ -197,6 +254,10 @@ fn settings_of(
     let is_meant = data_dir.is_none_or(|dir| std::path::absolute(dir).is_ok_and(|dir| dir == own_dir));
     // A relative path would lead this command elsewhere than the service.
     (is_meant && own_dir.is_absolute()).then_some(settings)
+}
+
+fn kubeconfig_flag(path: &Path) -> String {
+    format!("--kubeconfig={}", path.display())
 }
 
 fn with_flags(mut args: Vec<OsString>, flags: Vec<String>) -> Vec<OsString> {
@@ -288,7 +349,8 @@ mod tests {
     fn the_kubeconfig_variable_applies_unless_a_server_is_named() {
         let is_used = |command: &str| {
             let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
-            let merged = merge_with(&crate::commands::all(), args, Some("/a:/b".into()), &|| None).unwrap();
+            let user = UserFiles { listed: Some("/a:/b".into()), home: None };
+            let merged = merge_with(&crate::commands::all(), args, &user, &|| None).unwrap();
             merged.contains(&"--kubeconfig=/a:/b".into())
         };
         for command in
@@ -297,6 +359,16 @@ mod tests {
             assert!(is_used(command), "{command}");
         }
         assert!(!is_used("member list --kubeconfig /k") && !is_used("member list --config /dev/null"));
+    }
+
+    #[test]
+    fn every_command_with_a_kubeconfig_takes_a_context() {
+        fn check(command: &Command) {
+            let has = |flag| find_flag(command, flag).is_some();
+            assert_eq!(has("kubeconfig"), has("context"), "{}", command.get_name());
+            command.get_subcommands().for_each(check);
+        }
+        crate::commands::all().get_subcommands().filter(|command| command.get_name() != "restore").for_each(check);
     }
 
     #[test]
@@ -315,7 +387,7 @@ mod tests {
         };
         let merged = |command: &str| {
             let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
-            let merged = merge_with(&crate::commands::all(), args, None, &installed).unwrap();
+            let merged = merge_with(&crate::commands::all(), args, &UserFiles::default(), &installed).unwrap();
             merged[1..].join(" ".as_ref()).into_string().unwrap()
         };
 

@@ -3,12 +3,13 @@
 mod choice;
 pub mod drill;
 mod keys;
+mod listing;
 mod remote;
 mod restore;
 mod site;
 mod source;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use http::Method;
 
 use choice::Mode;
@@ -30,7 +31,10 @@ pub use site::{Origin, SiteSnapshot};
 pub async fn run(command: SnapshotCommand) -> Result<()> {
     match command {
         SnapshotCommand::Save(flags) => save(flags).await,
-        SnapshotCommand::List(flags) => list(&Source::of(&flags)?).await,
+        SnapshotCommand::List(flags) => match &flags.kubeconfig {
+            Some(kubeconfig) => listing::print_of_cluster(kubeconfig).await,
+            None => list(&Source::of(&flags.from)?).await,
+        },
         SnapshotCommand::Prune(flags) => {
             prune(&Source::of(&flags.from)?, flags.name.as_ref().map_or("", |name| &name.0), flags.keep).await
         }
@@ -93,6 +97,9 @@ async fn save(flags: SaveFlags) -> Result<()> {
 async fn list(source: &Source) -> Result<()> {
     if !matches!(source.bucket, Bucket::Requested(_)) {
         let folder = &source.folder;
+        if matches!(source.bucket, Bucket::None) && folder.read_dir().is_err() {
+            require_server(source, "run this as root on a server, or set --kubeconfig or $KUBECONFIG")?;
+        }
         let mut files: Vec<_> = (backup::files(folder).into_iter().map(|file| folder.join(file)))
             .filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)))
             .collect();
@@ -108,7 +115,14 @@ async fn list(source: &Source) -> Result<()> {
     Ok(())
 }
 
+/// Without this check, a computer that is no server would seem to have no snapshots.
+fn require_server(source: &Source, remedy: &str) -> Result<()> {
+    let dir = source.server_dir();
+    dir.read_dir().map(drop).map_err(|error| anyhow!("cannot read {}: {error}; {remedy}", dir.display()))
+}
+
 async fn prune(source: &Source, prefix: &str, keep: usize) -> Result<()> {
+    require_server(source, "run this as root on the server whose snapshots are to be deleted")?;
     let ledger = Ledger::read(&snapshots::ledger(&source.data_dir))?;
     // Only on request: the bucket may have the last copies.
     let (there, place) = match &source.bucket {

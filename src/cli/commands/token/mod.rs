@@ -36,7 +36,10 @@ pub fn print(data_dir: &Path) -> Result<()> {
     let path = data_dir.join("server/token");
     let token = fs::read_if_exists(&path).context("cannot read the token: run this as root")?;
     let Some(token) = token else {
-        bail!("no token in {}: start `skiff server` with this --data-dir first", path.display());
+        bail!(
+            "no token in {}: run this on a server, with its --data-dir. `skiff token create` works from anywhere",
+            path.display()
+        );
     };
     println!("{}", token.trim());
     Ok(())

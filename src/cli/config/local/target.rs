@@ -1,0 +1,110 @@
+//! Decides which cluster a command is about: that of this machine, or that of the user's kubeconfig.
+//!
+//! Where the two differ and the command line does not choose, the command fails instead of guessing.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use anyhow::{Result, bail};
+
+use super::Installation;
+use skiff_security::kubeconfig::Kubeconfig;
+use skiff_security::tls;
+
+static CONTEXT: OnceLock<String> = OnceLock::new();
+
+/// The value of `--context`. It applies to every kubeconfig that this process reads as a user.
+pub fn chosen_context() -> Option<&'static str> {
+    CONTEXT.get().map(String::as_str)
+}
+
+pub(super) fn choose_context(name: &str) {
+    CONTEXT.get_or_init(|| name.to_owned());
+}
+
+/// The kubeconfigs that kubectl would read.
+#[derive(Default)]
+pub(super) struct UserFiles {
+    /// `$KUBECONFIG`
+    pub listed: Option<PathBuf>,
+    /// `~/.kube/config`, if it exists.
+    pub home: Option<PathBuf>,
+}
+
+impl UserFiles {
+    pub fn find() -> Self {
+        let home = skiff_base::home::directory().map(|home| home.join(".kube/config"));
+        Self { listed: super::listed_kubeconfigs(), home: home.filter(|path| path.is_file()) }
+    }
+
+    pub fn first(&self) -> Option<&Path> {
+        self.listed.as_deref().or(self.home.as_deref())
+    }
+
+    /// The kubeconfig for a command that names no cluster. `has_service` says that a server is installed.
+    pub fn or_that_of<'a>(&'a self, machine: &'a Installation, has_service: bool) -> Result<&'a Path> {
+        let Some(own) = self.first() else { return Ok(&machine.kubeconfig) };
+        match File::open(&machine.kubeconfig) {
+            Ok(_) => {
+                let authorities = Kubeconfig::read(&machine.kubeconfig).ok().and_then(|it| it.authorities);
+                if authorities.is_some_and(|pem| is_of_other_cluster(own, &pem)) {
+                    bail!(
+                        "{} is for another cluster than the one that runs on this machine: choose with --context NAME, \
+                         or with --kubeconfig {}",
+                        own.display(),
+                        machine.kubeconfig.display()
+                    );
+                }
+                Ok(&machine.kubeconfig)
+            }
+            // The server has not written it yet.
+            Err(error) if error.kind() == ErrorKind::NotFound && has_service => Ok(&machine.kubeconfig),
+            Err(_) => Ok(own),
+        }
+    }
+
+    /// The kubeconfig with which to ask for what the server in `data_dir` would have on its disk. `None` means that disk.
+    pub fn instead_of(&self, data_dir: &Path) -> Option<&Path> {
+        let is_server = data_dir.join("server").read_dir().is_ok();
+        self.first().filter(|own| !is_server || is_other_cluster(own, data_dir))
+    }
+
+    /// `skiff status` changes nothing and must work on a broken machine, so it only says which cluster it has taken.
+    pub fn note_other_than(&self, data_dir: &Path) {
+        if let Some(home) = self.home.as_ref().filter(|home| self.listed.is_none() && is_other_cluster(home, data_dir))
+        {
+            eprintln!(
+                "note: this is the cluster of this machine; for the one of {}, add --context NAME",
+                home.display()
+            );
+        }
+    }
+
+    /// Fails if the user works with another cluster than the one whose files the command would read or change.
+    pub fn refuse_other_than(&self, data_dir: &Path) -> Result<()> {
+        let Some(own) = self.first().filter(|own| is_other_cluster(own, data_dir)) else { return Ok(()) };
+        bail!(
+            "this command works on this machine's files, but {} is for another cluster: run it on a machine of that \
+             cluster, or add --data-dir {}",
+            own.display(),
+            data_dir.display()
+        )
+    }
+}
+
+/// Whether `data_dir` belongs to a cluster, and the current context of `kubeconfig` to a different one.
+pub fn is_other_cluster(kubeconfig: &Path, data_dir: &Path) -> bool {
+    let files = ["server/tls/server-ca.crt", "agent/server-ca.crt"];
+    let own: String = files.iter().filter_map(|file| std::fs::read_to_string(data_dir.join(file)).ok()).collect();
+    !own.is_empty() && is_of_other_cluster(kubeconfig, &own)
+}
+
+/// A kubeconfig that cannot be used names no cluster.
+fn is_of_other_cluster(kubeconfig: &Path, authorities_pem: &str) -> bool {
+    let Ok(kubeconfig) = Kubeconfig::read(kubeconfig) else { return false };
+    let parse = |pem: &str| tls::certificates(pem).unwrap_or_default();
+    let theirs = parse(kubeconfig.authorities.as_deref().unwrap_or_default());
+    !parse(authorities_pem).iter().any(|authority| theirs.contains(authority))
+}
