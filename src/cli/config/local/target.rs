@@ -73,8 +73,7 @@ impl UserFiles {
 
     /// `skiff status` changes nothing and must work on a broken machine, so it only says which cluster it has taken.
     pub fn note_other_than(&self, data_dir: &Path) {
-        if let Some(home) = self.home.as_ref().filter(|home| self.listed.is_none() && is_other_cluster(home, data_dir))
-        {
+        if let Some(home) = self.home.as_ref().filter(|home| self.listed.is_none() && contradicts(home, data_dir)) {
             eprintln!(
                 "note: this is the cluster of this machine; for the one of {}, add --context NAME",
                 home.display()
@@ -84,7 +83,7 @@ impl UserFiles {
 
     /// Fails if the user works with another cluster than the one whose files the command would read or change.
     pub fn refuse_other_than(&self, data_dir: &Path) -> Result<()> {
-        let Some(own) = self.first().filter(|own| is_other_cluster(own, data_dir)) else { return Ok(()) };
+        let Some(own) = self.first().filter(|own| contradicts(own, data_dir)) else { return Ok(()) };
         bail!(
             "this command works on this machine's files, but {} is for another cluster: run it on a machine of that \
              cluster, or add --data-dir {}",
@@ -94,11 +93,19 @@ impl UserFiles {
     }
 }
 
-/// Whether `data_dir` belongs to a cluster, and the current context of `kubeconfig` to a different one.
+/// Whether the current context of `kubeconfig` is for a cluster to which `data_dir` does not belong.
 pub fn is_other_cluster(kubeconfig: &Path, data_dir: &Path) -> bool {
+    is_of_other_cluster(kubeconfig, &authorities_in(data_dir))
+}
+
+/// As [`is_other_cluster`], but only if `data_dir` belongs to a cluster.
+fn contradicts(kubeconfig: &Path, data_dir: &Path) -> bool {
+    !authorities_in(data_dir).is_empty() && is_other_cluster(kubeconfig, data_dir)
+}
+
+fn authorities_in(data_dir: &Path) -> String {
     let files = ["server/tls/server-ca.crt", "agent/server-ca.crt"];
-    let own: String = files.iter().filter_map(|file| std::fs::read_to_string(data_dir.join(file)).ok()).collect();
-    !own.is_empty() && is_of_other_cluster(kubeconfig, &own)
+    files.iter().filter_map(|file| std::fs::read_to_string(data_dir.join(file)).ok()).collect()
 }
 
 /// A kubeconfig that cannot be used names no cluster.
