@@ -25,7 +25,7 @@ fn bash_completes_commands_and_flags() {
         let done = Command::new("bash").args(["-c", &script, binary()]).output().unwrap();
         String::from_utf8(done.stdout).unwrap().trim().to_owned()
     };
-    assert_eq!(["sta", "kub", "server --tls-s"].map(complete), ["status", "kubectl", "--tls-san"]);
+    assert_eq!(["sta", "kub", "server --tls-s"].map(complete), ["status", "kubeconfig kubectl", "--tls-san"]);
 
     for shell in ["zsh", "fish"] {
         let (succeeded, script) = Server::skiff(&["completion", shell]);
