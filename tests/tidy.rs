@@ -108,6 +108,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
         &[
             "src/common/transport/resolver/",
             "src/cli/config/addresses.rs",
+            "src/control_plane/cluster/cluster/beacon.rs",
             "src/addons/ingress/closed.rs",
             "src/node/kubelet/logs/forward/destination.rs",
             "src/node/network/",

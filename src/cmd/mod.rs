@@ -39,7 +39,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use skiff_base::service::{self, compute};
-use skiff_commands::{access, certificate, check, help, member, migrate, secrets_encrypt, token, ui, wait};
+use skiff_commands::{access, certificate, check, help, kubeconfig, member, migrate, secrets_encrypt, token, ui, wait};
 use skiff_config::commands::{AlertCommand, Command, NodeCommand};
 use skiff_config::flags::{AgentFlags, ServerFlags};
 use skiff_status::Process;
@@ -79,6 +79,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
         Command::Alert(AlertCommand::Test(flag)) => {
             small_runtime()?.block_on(skiff_status::test_alerts(&flag.kubeconfig))
         }
+        Command::Kubeconfig(flags) => small_runtime()?.block_on(kubeconfig::run(flags)),
         Command::Access(command) => small_runtime()?.block_on(access::run(command)),
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -218,7 +218,9 @@ fn concerns_namespace(reader: &Reader<'_>, kind: &Kind, object: &ObjectRef) -> b
 /// For all subjects but pods. Of a workload it leaves out what its running pods tell.
 fn own_problem(reader: &Reader<'_>, object: &ObjectRef) -> Option<Problem> {
     if object.meta().is_deleting() {
-        return cluster::of_deletion(reader, object);
+        // A chart says why it is not uninstalled, and how to go on.
+        let of_chart = HELM_CHART.is(object.key().resource()).then(|| addons::of_chart(reader, object));
+        return of_chart.flatten().or_else(|| cluster::of_deletion(reader, object));
     }
     match object.key().resource() {
         "nodes" => cluster::of_node(reader, object),

@@ -10,6 +10,7 @@ mod destination;
 pub mod journal;
 mod ledger;
 pub mod lineage;
+pub mod listing;
 pub mod name;
 pub mod replaced;
 pub mod repositories;

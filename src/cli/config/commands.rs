@@ -77,6 +77,8 @@ pub enum Command {
     /// Give a colleague or a CI job access to one namespace
     #[command(subcommand)]
     Access(AccessCommand),
+    /// Print an administrator's kubeconfig for use on another computer
+    Kubeconfig(crate::remote::KubeconfigFlags),
 }
 
 #[derive(Debug, Subcommand)]

@@ -215,8 +215,8 @@ pub enum EncryptCommand {
 pub enum SnapshotCommand {
     /// Save a snapshot on the server, and to S3 if configured
     Save(SaveFlags),
-    /// List snapshots, in the bucket if --s3 is set
-    List(SnapshotSourceFlags),
+    /// List the snapshots of this server, of the bucket if --s3 is set, or of the cluster of a kubeconfig
+    List(crate::remote::SnapshotListFlags),
     /// Delete this server's old snapshots, in the bucket if --s3 is set
     Prune(PruneFlags),
     /// Verify the checksums of a snapshot

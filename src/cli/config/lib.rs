@@ -35,6 +35,7 @@ pub mod node_name;
 pub mod offline;
 mod protections;
 pub mod ranges;
+pub mod remote;
 mod resources;
 pub mod restored;
 mod scheduler;

@@ -45,7 +45,10 @@ impl Subject {
         let why_not = match Process::read(&flags.data_dir) {
             Ok(Some(process)) => {
                 return Ok(match listed {
-                    Some(listed) if is_other_cluster(&listed, &flags.data_dir).await => Self::Remote(listed),
+                    // A kubeconfig of this machine's own cluster changes nothing: its server may be the one that is down.
+                    Some(listed) if skiff_config::local::is_other_cluster(&listed, &flags.data_dir) => {
+                        Self::Remote(listed)
+                    }
                     _ => Self::Local(Box::new(process)),
                 });
             }
@@ -75,17 +78,6 @@ impl Subject {
             Self::Remote(kubeconfig) => of_remote(kubeconfig, now).await,
         }
     }
-}
-
-/// A kubeconfig of this machine's own cluster changes nothing: its server may be the one that is down.
-async fn is_other_cluster(kubeconfig: &Path, data_dir: &Path) -> bool {
-    let Ok(kubeconfig) = admin::read_kubeconfig(kubeconfig).await else { return false };
-    let parse = |pem: Option<String>| pem.and_then(|pem| tls::certificates(&pem).ok()).unwrap_or_default();
-    let theirs = parse(kubeconfig.authorities);
-
-    let files = ["server/tls/server-ca.crt", "agent/server-ca.crt"];
-    let mut own = files.iter().flat_map(|file| parse(std::fs::read_to_string(data_dir.join(file)).ok()));
-    !own.any(|authority| theirs.contains(&authority))
 }
 
 async fn of_remote(kubeconfig: &Path, now: Timestamp) -> Report {

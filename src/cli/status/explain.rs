@@ -1,6 +1,5 @@
 //! `skiff status KIND/NAME` and `skiff status -n NAMESPACE`, which need only a kubeconfig.
 
-use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
@@ -12,9 +11,8 @@ use super::{DIAGNOSIS_PATH, print, text};
 use skiff_admin as admin;
 use skiff_config::status::{Output, StatusFlags};
 use skiff_diagnosis::Diagnosis;
+use skiff_object::Reason;
 use skiff_object::kind::NAMESPACE;
-use skiff_object::{Reason, TreePath};
-use skiff_security::kubeconfig::files::{self, File};
 
 /// The exit code is 1 if there is a problem, or if the server cannot tell.
 pub async fn run(subject: &Subject, flags: &StatusFlags) -> Result<ExitCode> {
@@ -22,7 +20,8 @@ pub async fn run(subject: &Subject, flags: &StatusFlags) -> Result<ExitCode> {
     let kubeconfig = subject.kubeconfig().or(listed.as_deref());
     let kubeconfig = kubeconfig.context("this machine has no kubeconfig: give --kubeconfig")?;
 
-    let namespace = flags.namespace.as_ref().map(|name| name.0.clone()).or_else(|| namespace_of(kubeconfig));
+    let namespace =
+        flags.namespace.as_ref().map(|name| name.0.clone()).or_else(|| admin::context::namespace(kubeconfig));
     let mut namespace = namespace.as_deref().unwrap_or("default");
     let mut object = flags.object.as_deref().map(kind_and_name).transpose()?;
     if let Some((_, name)) = object.take_if(|(kind, _)| skiff_diagnosis::subject_named(kind) == Some(&NAMESPACE)) {
@@ -65,14 +64,4 @@ fn kind_and_name(object: &str) -> Result<(&str, &str)> {
         |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-.".contains(&it));
     let parts = object.split_once('/').filter(|(kind, name)| is_plain(kind) && is_plain(name));
     parts.context("name an object as KIND/NAME, such as deployment/web")
-}
-
-/// That of the current context. The login reports files that cannot be read.
-fn namespace_of(kubeconfig: &Path) -> Option<String> {
-    let config = files::merge(std::env::split_paths(kubeconfig).filter_map(|path| {
-        let text = std::fs::read_to_string(&path).ok()?;
-        Some(File::parse(path, &text).ok()?.resolved())
-    }));
-    let current = config.items("contexts").iter().find(|entry| entry.text("name") == config.text("current-context"))?;
-    Some(current.text("context.namespace").to_owned()).filter(|name| !name.is_empty())
 }

@@ -9,6 +9,7 @@ mod components;
 mod dashboard;
 mod removal;
 mod serving;
+mod snapshot_list;
 mod state;
 mod welcome;
 

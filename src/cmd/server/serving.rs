@@ -24,6 +24,7 @@ use skiff_base::rand::{RandRef, SystemRand};
 use skiff_base::service::{Scope, status};
 use skiff_client::Client;
 use skiff_client::remote::Endpoint;
+use skiff_cluster::certificate::administrator;
 use skiff_cluster::certificate_manager::ServerCertificates;
 use skiff_cluster::cluster::{ClusterServer, RemoteLeader};
 use skiff_cluster::dialer::ClusterDialer;
@@ -205,6 +206,14 @@ fn listen(
 ) -> Result<()> {
     let Server { config, api, pki, client, clock, http, .. } = server;
     let mut other_routes = backups::routes(server, cluster.clone(), snapshots.clone());
+    let site = administrator::Site {
+        name: config.alerts.read(&config.node.name)?.site,
+        virtual_ips: config.load_balancer.control_plane_vip.clone(),
+        tls_sans: config.tls_sans.clone(),
+        port: config.port,
+    };
+    other_routes = other_routes.merge(administrator::routes(cluster.clone(), site));
+    other_routes = other_routes.merge(super::snapshot_list::routes(cluster.clone(), snapshots.clone()));
     if config.components.has(&DASHBOARD) {
         other_routes = other_routes.merge(dashboard::routes(api.clone()));
     }

@@ -16,7 +16,8 @@ A flag overrides its variable, and a variable overrides the configuration file. 
 `skiff completion SHELL` prints completions of these commands and flags for bash, zsh or fish.
 
 Commands that talk to a server take the first of these kubeconfigs: `--kubeconfig`, `SKIFF_WRITE_KUBECONFIG`, that of the
-server whose `--config` is on the command line, the files in `KUBECONFIG`, that of this machine's server. `skiff ui` and
+server whose `--config` is on the command line, the files in `KUBECONFIG`, that of this machine's server,
+`~/.kube/config`. [laptop.md](../tasks/laptop.md#which-cluster-a-command-takes) has the details. `skiff ui` and
 [`skiff status`](../tasks/status.md) state their own order below.
 ";
 
