@@ -37,6 +37,7 @@ pub mod node_name;
 pub mod offline;
 mod protections;
 pub mod ranges;
+pub mod remote;
 mod resources;
 pub mod restored;
 mod scheduler;

@@ -21,6 +21,7 @@ use skiff_base::rand::{RandRef, SystemRand};
 use skiff_base::service::{Scope, status};
 use skiff_client::Client;
 use skiff_client::remote::Endpoint;
+use skiff_cluster::certificate::administrator;
 use skiff_cluster::certificate_manager::ServerCertificates;
 use skiff_cluster::cluster::{ClusterServer, RemoteLeader};
 use skiff_cluster::dialer::ClusterDialer;
@@ -221,6 +222,8 @@ fn listen(
     let tunnels = Arc::new(TunnelServer { api: api.clone(), dialer });
     let of_settings = skiff_site_settings::routes(server.settings.clone(), cluster.clone(), tunnels.clone());
     let mut other_routes = backups::routes(server, cluster.clone()).merge(of_settings);
+    other_routes = other_routes.merge(administrator::routes(cluster.clone(), site(server)));
+    other_routes = other_routes.merge(super::snapshot_list::routes(cluster.clone(), server.backups.clone()));
     if config.components.has(&DASHBOARD) {
         other_routes = other_routes.merge(dashboard::routes(api.clone()));
     }
@@ -248,6 +251,15 @@ fn listen(
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
     api::server::serve(api.clone(), listener, tls, config.node.containment.connection_limits(), http);
     Ok(())
+}
+
+fn site(server: &Server) -> administrator::CurrentSite {
+    let (shared, tls_sans, port) = (server.settings.current(), server.config.tls_sans.clone(), server.config.port);
+    Arc::new(move || {
+        let shared = shared.borrow();
+        let virtual_ips = shared.load_balancer.control_plane_vip.clone();
+        administrator::Site { name: shared.alerts.site.clone(), virtual_ips, tls_sans: tls_sans.clone(), port }
+    })
 }
 
 fn cluster_dns(config: &ServerConfig) -> ClusterDns {

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::Values;
 use super::record::{Kept, Record};
+use super::{Area, Definition, Values};
+use crate::file::Settings;
 use skiff_base::fs;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -52,12 +53,28 @@ impl Memory {
 
     /// Returns the values that a server with the values `given` will use, as far as it knows without its store.
     pub fn expected(&self, given: &Values) -> Values {
-        let mut values = self.values.clone();
-        values.0.extend(self.restored.0.clone());
-
         let before = self.given.clone().unwrap_or_default();
-        values.0.retain(|name, it| !it.is_empty() && (!given.get(name).is_empty() || before.get(name) != *it));
-        values.0.extend(given.filtered(|name| before.get(name) != given.get(name)).0);
+        let is_removed = |name: &str| given.get(name).is_empty() && before.get(name) == self.values.get(name);
+        self.with_edits(self.values.filtered(|name| !is_removed(name)), given)
+    }
+
+    /// Puts the cluster's settings of backups into those that a command has found in the server's files.
+    ///
+    /// No value counts as removed, because a command does not see the flags of a server that was started by hand.
+    pub(crate) fn update_backup_settings(&self, settings: &mut Settings) {
+        let is_of_backups = |name: &str| Definition::named(name).is_some_and(|it| it.area == Area::Backups);
+        let written = Values(settings.clone()).filtered(is_of_backups);
+        // The command reports a file that it needs and cannot read.
+        let Ok(given) = Values::capture(&written.0) else { return };
+
+        settings.retain(|name, _| !is_of_backups(name));
+        settings.extend(self.with_edits(self.values.clone(), &given).filtered(is_of_backups).0);
+    }
+
+    fn with_edits(&self, mut values: Values, given: &Values) -> Values {
+        values.0.extend(self.restored.0.clone());
+        values.0.extend(given.filtered(|name| self.given.iter().all(|it| it.get(name) != given.get(name))).0);
+        values.0.retain(|_, values| !values.is_empty());
         values
     }
 }

@@ -197,7 +197,7 @@ impl ClusterServer {
     }
 
     /// The other members, as they have last described themselves.
-    pub(crate) fn other_servers(&self) -> Vec<Member> {
+    pub fn other_servers(&self) -> Vec<Member> {
         self.peer_client.directory().others(&self.api.store)
     }
 
@@ -329,7 +329,7 @@ async fn state(State(server): ServerState, body: Body) -> Result<Reply, Status> 
 }
 
 async fn hello(State(server): ServerState) -> Reply {
-    Reply::json(&server.peer_client.directory().all())
+    Reply::json(&server.peer_client.known_servers())
 }
 
 async fn health(State(server): ServerState) -> Result<Reply, Status> {
