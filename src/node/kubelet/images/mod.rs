@@ -110,7 +110,7 @@ impl Images {
             ctx.counts.add(&ENSURED_IMAGES, &[&policy.to_lowercase(), &present, pull_required]);
         };
         if let Some(image) = present.filter(|_| policy != "Always")
-            && self.is_accessible(ctx, pod, name, &image.id).await
+            && self.is_accessible(ctx, pod, name, &image).await
         {
             count("false");
             let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
@@ -129,8 +129,8 @@ impl Images {
     }
 
     /// Whether the pod may use a present image without pulling it.
-    async fn is_accessible(&self, ctx: &Context, pod: &NodePod, name: &str, id: &str) -> bool {
-        let (result, is_accessible) = match ctx.images.pull_records.known(name, id) {
+    async fn is_accessible(&self, ctx: &Context, pod: &NodePod, name: &str, image: &Image) -> bool {
+        let (result, is_accessible) = match ctx.images.pull_records.known(name, image) {
             // An interrupted pull from a rewriting mirror leaves an alias without a record.
             Ok(Known::Preloaded) if auth::split(name).0.ends_with(ALIAS_DOMAIN) => ("mustAuthenticate", false),
             Ok(Known::Preloaded) => ("credentialPolicyAllowed", true),
@@ -143,7 +143,7 @@ impl Images {
                     Some(holder) => {
                         if access.has_room() {
                             let noted =
-                                ctx.images.pull_records.add(name, id, Some(&Access::of(Some(holder))), ctx.now());
+                                ctx.images.pull_records.add(name, &image.id, &Access::of(Some(holder)), ctx.now());
                             warn_unless(noted);
                         }
                         ("credentialRecordFound", true)
@@ -186,12 +186,7 @@ impl Images {
         let began = ctx.clock.elapsed();
         let copied = if asks_peers { Box::pin(peers::fetch(&ctx.images, name)).await } else { None };
         let pulled = match copied {
-            Some(image) => {
-                if matches!(ctx.images.pull_records.known(name, &image.id), Ok(Known::Pulled(_))) {
-                    warn_unless(ctx.images.pull_records.add(name, &image.id, Some(&Access::of(None)), ctx.now()));
-                }
-                Ok(image)
-            }
+            Some(image) => Ok(image),
             None => tokio::select! {
                 pulled = self.try_credentials(ctx, pod, name, sandbox) => pulled,
                 why = Box::pin(progress::until_stalled(&ctx.images, turn)) => Err(why),
@@ -246,7 +241,7 @@ impl Images {
         let present = ctx.cri.image(name).await.ok().flatten();
         ctx.images
             .pull_records
-            .begin(name, present.as_ref().map(|image| image.id.as_str()))
+            .begin(name, present.as_ref())
             .map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
         let pulled = if pod.is_static || is_critical(pod) {
             // Eviction makes room for such a pod.
@@ -260,7 +255,7 @@ impl Images {
             }
             pulled?
         };
-        let access = pulled.as_ref().ok().map(|(image, access)| (image.id.as_str(), access));
+        let access = pulled.as_ref().ok().map(|(image, access)| (image, access));
         warn_unless(ctx.images.pull_records.end(name, access, ctx.now()));
         pulled.map(|(image, _)| image)
     }

@@ -47,5 +47,5 @@ pub async fn serve(ctx: &Context, query: &Query) -> Result<Answer, Failure> {
 /// Whether the image is present, and every pod on this node may use it.
 async fn is_public(ctx: &Context, name: &Reference) -> bool {
     let Ok(Some(image)) = ctx.cri.image(&name.to_string()).await else { return false };
-    ctx.images.pull_records.is_public(name, &image.id)
+    ctx.images.pull_records.is_public(name, &image)
 }

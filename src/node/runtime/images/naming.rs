@@ -8,13 +8,27 @@ use super::context::Context;
 use super::reference::Reference;
 use crate::containerd::oci::Descriptor;
 use crate::containerd::store::{ImageError, Store};
+use skiff_base::error::ErrorChain;
+use skiff_base::fs::FileError;
 
 /// CRI learns of new names from containerd's events.
 const VISIBLE_LIMIT: Duration = Duration::from_secs(30);
 const VISIBLE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Gives `target` the names that a pull of `name` would, and waits until CRI knows them.
+/// As [`assign`], for an image that all pods may use.
 pub async fn publish(ctx: &Context, store: &Store, name: &Reference, target: &Descriptor) -> Result<Image, ImageError> {
+    let image = assign(ctx, store, name, target).await?;
+    ctx.pull_records.open(&name.to_string(), &image, ctx.now()).map_err(unrecorded)?;
+    Ok(image)
+}
+
+/// The disk is at fault, so another attempt may succeed.
+pub fn unrecorded(error: FileError) -> ImageError {
+    tonic::Status::unavailable(format!("cannot record who may use the image: {}", ErrorChain(&error))).into()
+}
+
+/// Gives `target` the names that a pull of `name` would, and waits until CRI knows them.
+pub async fn assign(ctx: &Context, store: &Store, name: &Reference, target: &Descriptor) -> Result<Image, ImageError> {
     if name.digest().is_some_and(|digest| digest != target.digest) {
         return Err(ImageError::of(format!("{name} has the digest {}", target.digest)));
     }
@@ -58,5 +72,5 @@ async fn rename(ctx: &Context, from: &Reference, to: &Reference) -> Result<(), I
     // The name by ID keeps the image meanwhile.
     store.untag(&from.to_string()).await?;
     store.untag(&from.with_digest(&target.digest).to_string()).await?;
-    publish(ctx, &store, to, &target).await.map(drop)
+    assign(ctx, &store, to, &target).await.map(drop)
 }

@@ -1,7 +1,8 @@
 //! Image pull records: the credentials that present images were pulled with.
 //!
-//! The files have the upstream kubelet's format. Images without a record were preloaded, and all pods may use them. An
-//! intent is written before each pull, so that interrupted pulls do not look like preloaded images.
+//! The files have the upstream kubelet's format. A record says under which repositories an image was pulled. The image's
+//! other names were preloaded, and all pods may use them. An intent is written before each pull, so that interrupted pulls do
+//! not look like preloaded images. Names are compared in their full spelling.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,8 @@ use skiff_object::Timestamp;
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 /// Maximum number of secrets recorded for an image.
 const SECRETS_MAX: usize = 100;
+/// Stands in a record for the repositories that a damaged record, or one of an earlier release, did not name.
+const UNKNOWN_REPOSITORY: &str = "*";
 
 /// Coordinates of a pull secret and the hash of its credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,9 +78,28 @@ impl Pulled {
         let kind = TypeMeta::of("ImagePulledRecord");
         Self { kind, last_updated_time, image_ref: id.into(), credential_mapping: BTreeMap::new() }
     }
+
+    /// The access from all pulls of the repository of `name`, in any spelling. `None` if there was no such pull.
+    fn access(&self, name: &Reference) -> Option<Access> {
+        let pulls = self.credential_mapping.iter().filter(|(other, _)| name.shares_repository(other));
+        pulls.map(|(_, access)| access.clone()).reduce(|mut all, access| {
+            all.add(&access);
+            all
+        })
+    }
+
+    fn names_all_repositories(&self) -> bool {
+        !self.credential_mapping.is_empty() && !self.credential_mapping.contains_key(UNKNOWN_REPOSITORY)
+    }
 }
 
 impl Intent {
+    /// Whether the pull gives its image this name. The pull of a tag also adds a name with the digest.
+    fn may_name(&self, name: &Reference) -> bool {
+        name.shares_repository(&self.image)
+            && (name.digest().is_some() || Reference::parse(&self.image).version == name.version)
+    }
+
     fn may_have_brought(&self, id: &str) -> bool {
         self.preloaded_image_ref.as_deref() != Some(id)
     }
@@ -109,74 +131,93 @@ impl PullRecords {
         Self { dir: kubelet_dir.join("image_manager"), writing: Mutex::default() }
     }
 
-    /// Writes the intent to pull `name`, while the image with the ID `present` has that name. A preloaded image stays open to all pods,
+    /// Writes the intent to pull `name`, while the image `present` has that name. A preloaded image stays open to all pods,
     /// also if the pull hangs or is interrupted: an offline node could never pull it again.
-    pub fn begin(&self, name: &str, present: Option<&str>) -> Result<(), FileError> {
-        let preloaded = present.filter(|id| matches!(self.known(name, id), Ok(Known::Preloaded)));
+    pub fn begin(&self, name: &str, present: Option<&Image>) -> Result<(), FileError> {
+        let preloaded = present.filter(|image| matches!(self.known(name, image), Ok(Known::Preloaded)));
         let kind = TypeMeta::of("ImagePullIntent");
-        let intent = Intent { kind, image: name.into(), preloaded_image_ref: preloaded.map(str::to_owned) };
+        let intent = Intent { kind, image: name.into(), preloaded_image_ref: preloaded.map(|image| image.id.clone()) };
         self.write(&self.pulling(), name, &intent)
     }
 
     /// Replaces the intent with a record, if the pull succeeded.
-    pub fn end(&self, name: &str, pulled: Option<(&str, &Access)>, now: Timestamp) -> Result<(), FileError> {
-        if let Some((id, access)) = pulled {
-            self.add(name, id, Some(access), now)?;
+    pub fn end(&self, name: &str, pulled: Option<(&Image, &Access)>, now: Timestamp) -> Result<(), FileError> {
+        if let Some((image, access)) = pulled {
+            self.add_pull(name, image, access, now)?;
         }
         fs::remove_if_exists(&file_of(&self.pulling(), name))
     }
 
-    /// Looks up who may use the image.
-    pub fn known(&self, name: &str, id: &str) -> Result<Known, FileError> {
-        // The intent first: a pull writes its record before it removes its intent.
-        let intent = fs::read_if_exists(&file_of(&self.pulling(), name))?;
-        if let Some(record) = self.read(id)? {
-            return Ok(Known::Pulled(record.credential_mapping.get(repository(name)).cloned().unwrap_or_default()));
+    /// Looks up who may use the image under this name.
+    pub fn known(&self, name: &str, image: &Image) -> Result<Known, FileError> {
+        let full = Reference::parse(name);
+
+        // The intents first: a pull writes its record before it removes its intent.
+        let own_intent = fs::read_if_exists(&file_of(&self.pulling(), name))?;
+        let is_pulling = own_intent.is_some_and(|text| serde_json::from_str::<Intent>(&text).is_err())
+            || read_all::<Intent>(&self.pulling())
+                .iter()
+                .any(|it| it.may_name(&full) && it.may_have_brought(&image.id));
+
+        let record = self.read(&image.id)?;
+        if let Some(access) = record.as_ref().and_then(|record| record.access(&full)) {
+            return Ok(Known::Pulled(access));
         }
-        let may_have_brought =
-            |text: String| serde_json::from_str(&text).map_or(true, |it: Intent| it.may_have_brought(id));
-        let is_pulled = intent.is_some_and(may_have_brought);
-        Ok(if is_pulled { Known::Pulled(Access::default()) } else { Known::Preloaded })
+        // A pod may also name a pulled image by its ID, which no record lists.
+        let is_unpulled = record.is_none_or(|record| record.names_all_repositories() && has_name(image, &full));
+        Ok(if is_unpulled && !is_pulling { Known::Preloaded } else { Known::Pulled(Access::default()) })
     }
 
-    /// Leaves a preloaded image only its tags. The leader takes a digest as a sign that other nodes can pull the image.
+    /// Lets all pods use an image that has arrived without credentials, whatever was pulled under its name before.
+    pub fn open(&self, name: &str, image: &Image, now: Timestamp) -> Result<(), FileError> {
+        match self.known(name, image)? {
+            Known::Preloaded => Ok(()),
+            Known::Pulled(_) => self.add(name, &image.id, &Access::of(None), now),
+        }
+    }
+
+    /// Leaves a preloaded name only its tags. The leader takes a digest as a sign that other nodes can pull the image.
     pub fn hide_unpulled_digests(&self, images: &mut [Image]) {
         for image in images.iter_mut().filter(|image| !image.repo_tags.is_empty()) {
-            if matches!(self.read(&image.id), Ok(None)) {
-                image.repo_digests.clear();
+            match self.read(&image.id) {
+                Ok(None) => image.repo_digests.clear(),
+                Ok(Some(record)) if record.names_all_repositories() => {
+                    image.repo_digests.retain(|name| record.access(&Reference::parse(name)).is_some());
+                }
+                Ok(Some(_)) | Err(_) => (),
             }
         }
     }
 
-    /// Whether all pods may use the image. Pods spell names in several ways, so any spelling counts.
-    pub fn is_public(&self, name: &Reference, id: &str) -> bool {
-        let is_same = |other: &str| {
-            let other = Reference::parse(other);
-            other.registry == name.registry && other.repository == name.repository
-        };
-        // Intents first: a pull writes its record before it removes its intent.
-        let files = std::fs::read_dir(self.pulling()).into_iter().flatten().flatten();
-        let mut intents =
-            files.filter_map(|file| serde_json::from_slice::<Intent>(&std::fs::read(file.path()).ok()?).ok());
-        let is_pulling = intents.any(|intent| is_same(&intent.image) && intent.may_have_brought(id));
-        match self.read(id) {
-            Ok(Some(record)) => {
-                record.credential_mapping.iter().any(|(name, access)| access.node_pods_accessible && is_same(name))
-            }
-            Ok(None) => !is_pulling,
+    /// Whether all pods may use the image under this name.
+    pub fn is_public(&self, name: &Reference, image: &Image) -> bool {
+        match self.known(&name.to_string(), image) {
+            Ok(Known::Preloaded) => true,
+            Ok(Known::Pulled(access)) => access.node_pods_accessible,
             Err(_) => false,
         }
     }
 
+    /// A record covers all tags of a repository, so it must not close a tag that was preloaded with the same content.
+    fn add_pull(&self, name: &str, image: &Image, access: &Access, now: Timestamp) -> Result<(), FileError> {
+        let full = Reference::parse(name);
+        let mut siblings = image.repo_tags.iter().filter(|tag| full.shares_repository(tag));
+        let was_preloaded = siblings.any(|tag| matches!(self.known(tag, image), Ok(Known::Preloaded)));
+        let open = Access::of(None);
+        self.add(name, &image.id, if was_preloaded { &open } else { access }, now)
+    }
+
     /// Adds credentials to the record of an image.
-    pub fn add(&self, name: &str, id: &str, access: Option<&Access>, now: Timestamp) -> Result<(), FileError> {
+    pub fn add(&self, name: &str, id: &str, access: &Access, now: Timestamp) -> Result<(), FileError> {
         let _whole = self.writing.lock();
         let old = self.read(id)?;
         let mut record = old.clone().unwrap_or_else(|| Pulled::empty(id, now));
-        let changed = access.is_some_and(|access| {
-            record.credential_mapping.entry(repository(name).to_owned()).or_default().add(access)
-        });
-        if changed || old.is_none() {
+        if old.as_ref().is_some_and(|old| old.credential_mapping.is_empty()) {
+            record.credential_mapping.insert(UNKNOWN_REPOSITORY.into(), Access::default());
+        }
+
+        record.credential_mapping.entry(repository(name).to_owned()).or_default().add(access);
+        if old.is_none_or(|old| old.credential_mapping != record.credential_mapping) {
             record.last_updated_time = now;
             self.write(&self.pulled(), id, &record)?;
         }
@@ -187,10 +228,10 @@ impl PullRecords {
     pub fn recover(&self, images: &[Image], now: Timestamp) -> Result<(), FileError> {
         for intent in read_all::<Intent>(&self.pulling()) {
             let name = &intent.image;
-            let is_it = |image: &&Image| image.repo_tags.iter().chain(&image.repo_digests).any(|tag| tag == name);
-            if let Some(image) = images.iter().find(is_it) {
+            let full = Reference::parse(name);
+            if let Some(image) = images.iter().find(|image| has_name(image, &full)) {
                 if intent.may_have_brought(&image.id) {
-                    self.add(name, &image.id, None, now)?;
+                    self.add_pull(name, image, &Access::default(), now)?;
                 }
                 fs::remove_if_exists(&file_of(&self.pulling(), name))?;
             }
@@ -282,6 +323,11 @@ impl SecretRef {
     }
 }
 
+fn has_name(image: &Image, name: &Reference) -> bool {
+    let name = name.to_string();
+    image.repo_tags.iter().chain(&image.repo_digests).any(|other| Reference::parse(other).to_string() == name)
+}
+
 /// Hashes the image name for use as a file name.
 fn file_of(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("sha256-{}", hex(&Sha256::digest(name))))
@@ -309,6 +355,20 @@ mod tests {
         SecretRef { uid: name.into(), namespace: "ns".into(), name: name.into(), credential_hash: credential.into() }
     }
 
+    fn image(id: &str, names: &[&str]) -> Image {
+        let repo_tags = names.iter().map(|name| Reference::parse(name).to_string()).collect();
+        Image { id: id.into(), repo_tags, ..Image::default() }
+    }
+
+    fn pull_with_secret(records: &PullRecords, name: &str, pulled: &Image) {
+        records.begin(name, None).unwrap();
+        records.end(name, Some((pulled, &Access::of(Some(&secret("a", "1"))))), at(1)).unwrap();
+    }
+
+    fn is_open(records: &PullRecords, name: &str, image: &Image) -> bool {
+        records.is_public(&Reference::parse(name), image)
+    }
+
     fn at(secs: i64) -> Timestamp {
         Timestamp::from_secs(secs)
     }
@@ -317,19 +377,21 @@ mod tests {
     fn a_private_image_requires_the_credential_that_pulled_it() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
-        assert_eq!(records.known("reg/app:1", "id").unwrap(), Known::Preloaded);
+        assert_eq!(records.known("reg/app:1", &image("id", &[])).unwrap(), Known::Preloaded);
         records.begin("reg/app:1", None).unwrap();
-        assert_eq!(records.known("reg/app:1", "id").unwrap(), Known::Pulled(Access::default()));
-        records.end("reg/app:1", Some(("id", &Access::of(Some(&secret("a", "1"))))), at(1)).unwrap();
+        assert_eq!(records.known("reg/app:1", &image("id", &[])).unwrap(), Known::Pulled(Access::default()));
+        records.end("reg/app:1", Some((&image("id", &[]), &Access::of(Some(&secret("a", "1"))))), at(1)).unwrap();
 
         // A new process reads the same records.
         let records = PullRecords::new(dir.path());
-        let Ok(Known::Pulled(access)) = records.known("reg/app@sha256:00", "id") else { panic!("no record") };
+        let Ok(Known::Pulled(access)) = records.known("reg/app@sha256:00", &image("id", &[])) else {
+            panic!("no record")
+        };
         assert_eq!(records.count(), (0, 1));
         assert!(access.holder(&[]).is_none() && access.holder(&[secret("b", "2")]).is_none());
         assert!(access.holder(&[secret("b", "1")]).is_some(), "the same credential in another secret");
         assert!(access.holder(&[secret("a", "2")]).is_some(), "the same secret with a new credential");
-        let Ok(Known::Pulled(elsewhere)) = records.known("other/app:1", "id") else { panic!("no record") };
+        let Ok(Known::Pulled(elsewhere)) = records.known("other/app:1", &image("id", &[])) else { panic!("no record") };
         assert!(elsewhere.holder(&[secret("a", "1")]).is_none(), "the same image under another name");
     }
 
@@ -337,10 +399,10 @@ mod tests {
     fn all_pods_may_use_an_anonymously_pulled_image() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
-        records.add("app", "id", Some(&Access::of(Some(&secret("a", "1")))), at(1)).unwrap();
-        records.add("app", "id", Some(&Access::of(None)), at(2)).unwrap();
-        records.add("app", "id", Some(&Access::of(Some(&secret("b", "1")))), at(3)).unwrap();
-        assert_eq!(records.known("app", "id").unwrap(), Known::Pulled(Access::of(None)));
+        records.add("app", "id", &Access::of(Some(&secret("a", "1"))), at(1)).unwrap();
+        records.add("app", "id", &Access::of(None), at(2)).unwrap();
+        records.add("app", "id", &Access::of(Some(&secret("b", "1"))), at(3)).unwrap();
+        assert_eq!(records.known("app", &image("id", &[])).unwrap(), Known::Pulled(Access::of(None)));
     }
 
     #[test]
@@ -348,10 +410,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
         records.begin("app:1", None).unwrap();
-        let image = Image { id: "id".into(), repo_tags: vec!["app:1".into()], ..Default::default() };
-        records.recover(&[image], at(1)).unwrap();
+        records.recover(&[image("id", &["app:1"])], at(1)).unwrap();
         assert_eq!(records.count(), (0, 1));
-        assert_eq!(records.known("app:1", "id").unwrap(), Known::Pulled(Access::default()));
+        assert_eq!(records.known("app:1", &image("id", &[])).unwrap(), Known::Pulled(Access::default()));
         records.prune(&HashSet::from(["id"]), at(2)).unwrap();
         records.prune(&HashSet::new(), at(1)).unwrap();
         assert_eq!(records.count(), (0, 1));
@@ -363,18 +424,56 @@ mod tests {
     fn a_pull_takes_no_preloaded_image_away_and_opens_no_other() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
-        records.begin("app:1", Some("old")).unwrap();
-        assert_eq!(records.known("app:1", "old").unwrap(), Known::Preloaded);
-        assert_eq!(records.known("app:1", "new").unwrap(), Known::Pulled(Access::default()));
+        records.begin("app:1", Some(&image("old", &[]))).unwrap();
+        assert_eq!(records.known("app:1", &image("old", &[])).unwrap(), Known::Preloaded);
+        assert_eq!(records.known("app:1", &image("new", &[])).unwrap(), Known::Pulled(Access::default()));
 
-        let image = Image { id: "old".into(), repo_tags: vec!["app:1".into()], ..Default::default() };
-        records.recover(&[image], at(1)).unwrap();
+        records.recover(&[image("old", &["app:1"])], at(1)).unwrap();
         assert_eq!(records.count(), (0, 0));
 
         // A second pull begins when the first has brought its image, but not yet written its record.
-        records.begin("app:1", Some("old")).unwrap();
-        records.begin("app:1", Some("new")).unwrap();
-        assert_eq!(records.known("app:1", "new").unwrap(), Known::Pulled(Access::default()));
+        records.begin("app:1", Some(&image("old", &[]))).unwrap();
+        records.begin("app:1", Some(&image("new", &[]))).unwrap();
+        assert_eq!(records.known("app:1", &image("new", &[])).unwrap(), Known::Pulled(Access::default()));
+    }
+
+    #[test]
+    fn a_pull_closes_only_the_names_that_it_has_brought() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = PullRecords::new(dir.path());
+        let both = image("id", &["imported:1", "shop.test/copy:1"]);
+        pull_with_secret(&records, "shop.test/copy:1", &both);
+        assert_eq!(
+            ["imported:1", "shop.test/copy:1", "id"].map(|it| is_open(&records, it, &both)),
+            [true, false, false]
+        );
+
+        let tags = image("second", &["app:imported", "app:pulled"]);
+        pull_with_secret(&records, "app:pulled", &tags);
+        assert!(is_open(&records, "app:imported", &tags));
+    }
+
+    #[test]
+    fn all_spellings_of_a_name_have_the_same_access() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = PullRecords::new(dir.path());
+        let pulled = image("id", &["app:1"]);
+        records.begin("app:1", None).unwrap();
+        assert!(!is_open(&records, "docker.io/library/app:1", &pulled), "while the pull runs");
+
+        records.end("app:1", Some((&pulled, &Access::of(None))), at(1)).unwrap();
+        assert!(is_open(&records, "docker.io/library/app:1", &pulled));
+    }
+
+    #[test]
+    fn a_damaged_record_keeps_all_names_closed_until_they_arrive_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = PullRecords::new(dir.path());
+        let all = image("id", &["private:1", "later:1", "imported:1"]);
+        records.write(&records.pulled(), "id", &"damaged").unwrap();
+        pull_with_secret(&records, "later:1", &all);
+        records.open("imported:1", &all, at(2)).unwrap();
+        assert_eq!(["private:1", "later:1", "imported:1"].map(|it| is_open(&records, it, &all)), [false, false, true]);
     }
 
     #[test]

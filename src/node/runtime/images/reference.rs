@@ -28,6 +28,12 @@ impl Reference {
         self.version.strip_prefix('@')
     }
 
+    /// Whether `other`, in any spelling, differs from this name at most in its tag or digest.
+    pub(crate) fn shares_repository(&self, other: &str) -> bool {
+        let other = Self::parse(other);
+        other.registry == self.registry && other.repository == self.repository
+    }
+
     pub(crate) fn with_digest(&self, digest: &str) -> Self {
         Self { version: format!("@{digest}"), ..self.clone() }
     }
