@@ -53,6 +53,7 @@ use skiff_cri::client::Cri;
 use skiff_object::Timestamp;
 use skiff_runtime::cgroup_driver::CgroupDriver;
 use skiff_runtime::containerd;
+use skiff_runtime::images::cluster;
 use skiff_runtime::images::records::PullRecords;
 use tokio_util::sync::CancellationToken;
 
@@ -216,6 +217,8 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>, gateway
     scope.supervise_with("disks of volumes", ctx.clone(), |ctx| Box::pin(disks::failures::watch_volumes(ctx)));
     scope.supervise_with("disk space", ctx.clone(), |ctx| Box::pin(disks::space::run(ctx)));
     scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(skiff_runtime::images::folder::run(&ctx.images)));
+    cluster::watch(&ctx.images, scope);
+    scope.supervise_with("cluster images", ctx.clone(), |ctx| Box::pin(cluster::follow(&ctx.images)));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
     });
@@ -328,10 +331,12 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         sources: config.images.clone(),
         to_kubelets: config.tls.to_kubelets.clone(),
         cri: cri.clone(),
+        runtime_socket: config.runtime_socket(),
         client: client.clone(),
         cache: cache.clone(),
         clock: clock.clone(),
         pull_records,
+        cluster: Default::default(),
         image_import: Default::default(),
         snapshotter: containerd::view::snapshotter(&cri).await,
     };

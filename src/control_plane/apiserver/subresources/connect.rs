@@ -15,6 +15,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use http::{HeaderMap, Method, Request, Uri};
+use hyper::client::conn::http1::SendRequest;
 use std::io;
 use std::sync::Arc;
 
@@ -115,21 +116,31 @@ pub async fn serve(
     Ok(relay::pass(response, place, seat))
 }
 
+/// Connects to the kubelet of a node. Returns the sender of requests, and the value of their `Host` header.
+pub async fn open_kubelet(api: &Api, node: &str) -> Result<(SendRequest<Body>, String), Status> {
+    let location = location::at_node(api, node, "/")?;
+    let wire = location.dial(api.dialer.as_ref()).await.map_err(|error| kubelet_outage(error.to_string()))?;
+    let sender = http1::client(&api.scope, wire).await.map_err(|error| kubelet_outage(error.to_string()))?;
+    Ok((sender, location.authority()))
+}
+
+fn kubelet_outage(error: String) -> Status {
+    Status::new(Reason::ServiceUnavailable, format!("cannot reach the kubelet: {error}"))
+}
+
 /// Sends a request of this server itself to a kubelet, with a JSON body, and returns the response's body. A status other
 /// than 2xx is an error.
 pub async fn ask_kubelet(api: &Api, node: &str, method: Method, path: &str, body: Bytes) -> Result<Bytes, Status> {
-    let location = location::at_node(api, node, path)?;
-    let failed = |error: String| Status::new(Reason::ServiceUnavailable, format!("cannot reach the kubelet: {error}"));
-    let wire = location.dial(api.dialer.as_ref()).await.map_err(|error| failed(error.to_string()))?;
-    let mut sender = http1::client(&api.scope, wire).await.map_err(|error| failed(error.to_string()))?;
-    let request = Request::builder().method(method).uri(path).header(header::HOST, location.authority());
+    let (mut sender, host) = open_kubelet(api, node).await?;
+    let request = Request::builder().method(method).uri(path).header(header::HOST, host);
     let request = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
     let request = request.map_err(|error| Status::bad_request(error.to_string()))?;
-    let response = sender.send_request(request).await.map_err(|error| failed(error.to_string()))?;
+    let response = sender.send_request(request).await.map_err(|error| kubelet_outage(error.to_string()))?;
     let code = response.status();
     // An answer that breaks off is an outage. Callers take a bad request for one that the kubelet does not know.
     let body = read_body_up_to(Body::new(response.into_body()), KUBELET_BYTES_MAX).await;
-    let body = body.map_err(|status| if status.is(Reason::BadRequest) { failed(status.message) } else { status })?;
+    let body =
+        body.map_err(|status| if status.is(Reason::BadRequest) { kubelet_outage(status.message) } else { status })?;
     if code.is_success() { Ok(body) } else { Err(Status::from_wire(code.as_u16(), &body)) }
 }
 

@@ -17,6 +17,7 @@ use skiff_client::ObjectEvent;
 use skiff_cri::client::CriResult;
 use skiff_object::StringMap;
 use skiff_runtime::containerd::image::PAUSE_IMAGE;
+use skiff_runtime::images::cluster;
 use skiff_runtime::images::reference::Reference;
 use skiff_volumes::disk::Disk;
 
@@ -74,6 +75,7 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
 impl Collector {
     /// Removes all unused images.
     pub(crate) async fn free_all(&self, ctx: &Context, pods: &Pods) {
+        cluster::blobs::abandon_uploads(&ctx.images).await;
         self.free(ctx, pods, u64::MAX).await;
     }
 
@@ -121,7 +123,12 @@ impl Collector {
             let names = |image: &&Image| volume.image.as_ref().is_some_and(|source| is_named(image, &source.reference));
             used.extend(images.iter().find(names).map(|image| image.id.clone()));
         }
-        let pinned = skiff_runtime::images::folder::pinned(&ctx.images);
+        let mut pinned = skiff_runtime::images::folder::pinned(&ctx.images);
+        // If this fails, the leases still keep the content, and the next pod gives it its name again.
+        pinned.extend(cluster::held_names(&ctx.images).await.unwrap_or_default());
+        if bytes < u64::MAX {
+            pinned.extend(cluster::standby::names(&ctx.images));
+        }
         let is_pinned =
             |image: &&Image| image.repo_tags.iter().chain(&image.repo_digests).any(|name| pinned.contains(name));
         used.extend(images.iter().filter(is_pinned).map(|image| image.id.clone()));

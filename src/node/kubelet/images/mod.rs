@@ -25,7 +25,7 @@ use skiff_pod::sources::PullSecret;
 use skiff_pod::spec::{Container, NodePod};
 use skiff_runtime::images::auth::Credential;
 use skiff_runtime::images::records::{Access, Known, SecretRef};
-use skiff_runtime::images::{auth, peers, progress, providers, pull, reference};
+use skiff_runtime::images::{auth, cluster, peers, progress, providers, pull, reference};
 use skiff_runtime::registries::ALIAS_DOMAIN;
 
 /// Shared by all workers of the node.
@@ -84,6 +84,21 @@ impl Images {
             let message = format!("Failed to parse image {name:?}: invalid reference format: {fault}");
             ctx.record_event(pod, request.container, true, "InspectFailed", message.clone());
             return Err(self.failed(ctx, "InvalidImageName", message));
+        }
+
+        // No registry has a say about a name of the cluster, whatever the pull policy is.
+        match Box::pin(cluster::current(&ctx.images, name)).await {
+            Ok(None) => (),
+            Ok(Some(image)) => {
+                let message = format!("Container image {name:?} is an image of the cluster, and present on machine");
+                ctx.record_event(pod, request.container, false, "Pulled", message);
+                return Ok(image);
+            }
+            Err(refusal) => {
+                let message = format!("The cluster's image {name:?} has not reached this node yet: {refusal}");
+                ctx.record_event(pod, request.container, true, "Failed", message.clone());
+                return Err(self.failed(ctx, "ErrImagePull", message));
+            }
         }
 
         let mut present = ctx.cri.image(name).await;

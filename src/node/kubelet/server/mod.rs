@@ -5,6 +5,7 @@
 mod access;
 mod answer;
 mod cadvisor;
+mod cluster_images;
 mod configuration;
 mod credential;
 mod exec;
@@ -226,6 +227,9 @@ impl Server {
             Route::LogSearch => log_search::serve(&self.ctx, request).await,
             Route::VolumeJobs => Box::pin(volume_jobs::serve(&self.jobs, request)).await,
             Route::VolumeMirror => volume_mirror::serve(&self.ctx, request).await,
+            Route::ClusterImages => Box::pin(cluster_images::answer(&self.ctx, &self.scope, request)).await,
+            Route::ImageUpload => Box::pin(cluster_images::receive(&self.ctx, &self.scope, request)).await,
+            Route::ImageBlob => Box::pin(images::blob(&self.ctx, query.get("digest").unwrap_or_default())).await,
             Route::ListeningSockets => self.listening_sockets(request).await,
             Route::Logs(place) => self.logs(&place, &query),
             Route::NodeLogs(path) => node_logs::serve(self.ctx.paths.pod_logs.with_file_name(""), &path, &query).await,

@@ -26,6 +26,10 @@ pub enum Route {
     VolumeMirror,
     /// skiff's own: where pods listen.
     ListeningSockets,
+    /// skiff's own: requests about the images of the cluster, and their blobs in both directions.
+    ClusterImages,
+    ImageUpload,
+    ImageBlob,
     Logs(Place),
     Exec(Place),
     Attach(Place),
@@ -83,6 +87,9 @@ impl Route {
             ["localVolumes"] | ["localVolumes", "list"] => Self::LocalVolumes,
             ["logSearch"] => Self::LogSearch,
             ["listeningSockets"] => Self::ListeningSockets,
+            ["clusterImages"] => Self::ClusterImages,
+            ["clusterImages", "upload"] => Self::ImageUpload,
+            ["clusterImages", "blob"] => Self::ImageBlob,
             ["volumeJobs"] => Self::VolumeJobs,
             ["volumeMirror"] | ["volumeMirror", "inspect"] => Self::VolumeMirror,
             ["containerLogs", rest @ ..] if rest.len() == 3 => Self::Logs(Place::parse(rest)?),

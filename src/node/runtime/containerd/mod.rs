@@ -15,7 +15,7 @@ pub mod events;
 pub mod exec;
 pub mod image;
 mod log;
-pub(crate) mod oci;
+pub mod oci;
 pub mod pause;
 pub mod runtimes;
 pub mod selinux;
@@ -23,6 +23,7 @@ pub mod shim;
 pub mod store;
 mod toml_text;
 pub(crate) mod unpack;
+pub(crate) mod uploads;
 pub mod view;
 
 use std::ffi::OsStr;

@@ -49,7 +49,7 @@ pub struct RootFs {
 
 impl Descriptor {
     /// Whether the blob is a [`Manifest`].
-    pub(crate) fn has_children(&self) -> bool {
+    pub fn has_children(&self) -> bool {
         self.media_type.contains(".manifest.") || self.media_type.contains(".index.")
     }
 

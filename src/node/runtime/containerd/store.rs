@@ -24,6 +24,8 @@ use skiff_object::Timestamp;
 /// After this time containerd removes what a killed process left.
 const LEASE_TTL: Duration = Duration::from_secs(24 * 3600);
 
+pub(super) const EXPIRY_LABEL: &str = "containerd.io/gc.expire";
+
 pub type Chunks<'a> = BoxStream<'a, Result<Bytes, ImageError>>;
 
 /// Why an image could not be read or stored.
@@ -56,9 +58,14 @@ impl Store {
         Self { channel, lease: String::new(), writes: AtomicU32::new(0) }
     }
 
+    /// For a lease that exists already.
+    pub(crate) fn of_lease(channel: Channel, id: &str) -> Self {
+        Self { lease: id.into(), ..Self::new(channel) }
+    }
+
     /// For writing. [`Store::release`] must follow.
     pub(crate) async fn leased(channel: Channel, now: Timestamp) -> Result<Self, ImageError> {
-        let labels = [("containerd.io/gc.expire".to_owned(), (now + LEASE_TTL).to_string())].into();
+        let labels = [(EXPIRY_LABEL.to_owned(), (now + LEASE_TTL).to_string())].into();
         let request = in_namespace(api::CreateRequest { id: String::new(), labels });
         let lease = LeasesClient::new(channel.clone()).create(request).await?.into_inner().lease;
         Ok(Self { lease: lease.unwrap_or_default().id, ..Self::new(channel) })
@@ -93,7 +100,7 @@ impl Store {
         Ok(listed.into_inner().statuses.into_iter().map(|status| (status.r#ref, status.offset)).collect())
     }
 
-    fn content(&self) -> ContentClient<Channel> {
+    pub(super) fn content(&self) -> ContentClient<Channel> {
         ContentClient::new(self.channel.clone())
     }
 
@@ -143,8 +150,7 @@ impl Store {
     }
 
     pub async fn has(&self, digest: &str) -> Result<bool, ImageError> {
-        let info = self.content().info(self.request(api::InfoRequest { digest: digest.into() })).await;
-        Ok(unless(Code::NotFound, info)?.is_some())
+        Ok(self.info(digest).await?.is_some())
     }
 
     pub async fn read(&self, digest: &str) -> Result<Chunks<'static>, ImageError> {
@@ -157,7 +163,7 @@ impl Store {
     }
 
     /// Adds labels to a blob.
-    pub(super) async fn label(&self, digest: &str, labels: HashMap<String, String>) -> Result<(), ImageError> {
+    pub(crate) async fn label(&self, digest: &str, labels: HashMap<String, String>) -> Result<(), ImageError> {
         let mut request = api::UpdateRequest::default();
         request.update_mask.get_or_insert_default().paths = labels.keys().map(|key| format!("labels.{key}")).collect();
         request.info = Some(api::Info { digest: digest.into(), labels, ..Default::default() });

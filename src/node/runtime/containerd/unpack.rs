@@ -7,12 +7,10 @@ use tonic::{Code, Status};
 
 use super::oci::{Descriptor, ImageConfig, Manifest};
 use super::store::{ImageError, Store, unless};
+use crate::images::cluster::api::BLOBS_MAX;
 use skiff_base::hex::hex;
 use skiff_base::service::Scope;
 use skiff_cri::client::Cri;
-
-/// Maximum number of blobs in an image.
-const BLOBS_MAX: usize = 1024;
 
 /// Writes unpacked layers to the disk. containerd syncs only its record of them, so a power cut would leave an image
 /// that is present but has empty files.

@@ -1,4 +1,4 @@
-//! Reads image archives, in the OCI layout or as `docker save` writes them, into containerd.
+//! Reads image archives, in the OCI layout or as `docker save` writes them, into containerd or another [`Sink`].
 //!
 //! The manifest may come last, so every file is stored as a blob; containerd removes those that no image refers to.
 //! Nothing is extracted to the file system.
@@ -17,7 +17,7 @@ use super::compression;
 use super::reference::Reference;
 use crate::containerd::image::{CONFIG_TYPE, LAYER_TYPE, MANIFEST_TYPE};
 use crate::containerd::oci::{Descriptor, Manifest};
-use crate::containerd::store::{ImageError, Store};
+use crate::containerd::store::{self, Chunks, ImageError, Store};
 use skiff_base::service::Scope;
 
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -39,16 +39,42 @@ struct SavedImage {
     layers: Vec<PathBuf>,
 }
 
-/// Stores the blobs of the archive, and returns its named images.
-pub async fn load(store: &Store, path: &Path) -> Result<Vec<(Reference, Descriptor)>, ImageError> {
-    let files = store_files(store, path.to_owned()).await?;
+/// A regular file of an archive.
+pub struct Entry {
+    pub path: PathBuf,
+    pub size: u64,
+    /// They end early if the archive does.
+    pub chunks: Chunks<'static>,
+}
+
+/// Where the files of an archive go.
+pub trait Sink: Sync {
+    /// Reads all chunks, and returns their digest and size.
+    fn put(&self, entry: Entry) -> impl Future<Output = Result<Descriptor, ImageError>> + Send;
+    /// Reads a JSON document that was put.
+    fn get(&self, digest: &str) -> impl Future<Output = Result<Chunks<'static>, ImageError>> + Send;
+}
+
+impl Sink for Store {
+    async fn put(&self, entry: Entry) -> Result<Descriptor, ImageError> {
+        self.write(entry.chunks).await
+    }
+
+    async fn get(&self, digest: &str) -> Result<Chunks<'static>, ImageError> {
+        self.read(digest).await
+    }
+}
+
+/// Stores the blobs of the archive `file`, and returns its named images. `path` is for the log.
+pub async fn load(store: &impl Sink, file: File, path: &Path) -> Result<Vec<(Reference, Descriptor)>, ImageError> {
+    let files = store_files(store, file, path.to_owned()).await?;
     let mut images = Vec::new();
     if let Some(index) = files.get(Path::new("index.json")) {
-        let index: Manifest = store.read_json(index).await?;
+        let index: Manifest = store::parse(store.get(&index.digest).await?).await?;
         images.extend(index.manifests.into_iter().filter_map(|target| Some((name_of(&target)?, target))));
     }
     if let Some(saved) = files.get(Path::new("manifest.json")).filter(|_| images.is_empty()) {
-        for image in store.read_json::<Vec<SavedImage>>(saved).await? {
+        for image in store::parse::<Vec<SavedImage>>(store.get(&saved.digest).await?).await? {
             let target = store_manifest(store, &files, &image).await?;
             images.extend(image.repo_tags.iter().flatten().map(|tag| (Reference::parse(tag), target.clone())));
         }
@@ -66,7 +92,7 @@ fn name_of(target: &Descriptor) -> Option<Reference> {
     name.map(|name| Reference::parse(name))
 }
 
-async fn store_manifest(store: &Store, files: &Files, image: &SavedImage) -> Result<Descriptor, ImageError> {
+async fn store_manifest(store: &impl Sink, files: &Files, image: &SavedImage) -> Result<Descriptor, ImageError> {
     let find = |path: &PathBuf| files.get(&clean(path)).ok_or_else(|| ImageError::of(format!("{path:?} is missing")));
     let manifest = serde_json::json!({
         "schemaVersion": 2,
@@ -74,27 +100,46 @@ async fn store_manifest(store: &Store, files: &Files, image: &SavedImage) -> Res
         "config": Descriptor { media_type: CONFIG_TYPE.into(), ..find(&image.config)?.clone() },
         "layers": image.layers.iter().map(find).collect::<Result<Vec<_>, _>>()?,
     });
-    let stored = store.write(stream::iter([Ok(manifest.to_string().into())]).boxed()).await?;
+    let text = manifest.to_string();
+    let entry =
+        Entry { path: PathBuf::new(), size: text.len() as u64, chunks: stream::iter([Ok(text.into())]).boxed() };
+    let stored = store.put(entry).await?;
     Ok(Descriptor { media_type: MANIFEST_TYPE.into(), ..stored })
 }
 
-async fn store_files(store: &Store, path: PathBuf) -> Result<Files, ImageError> {
+async fn store_files(store: &impl Sink, file: File, path: PathBuf) -> Result<Files, ImageError> {
     let (sender, mut entries) = mpsc::channel(1);
-    let reading = Scope::blocking(move || read(&path, &sender));
+    let reading = Scope::blocking(move || read(file, &path, &sender));
     let mut files = Files::new();
-    while let Some((name, mut chunks)) = entries.recv().await {
+    let mut failure = None;
+    while let Some((name, size, mut chunks)) = entries.recv().await {
         let first = chunks.recv().await;
         let media_type = match first.as_deref().and_then(compression::detect) {
             Some(compression) => format!("{LAYER_TYPE}+{compression}"),
             None => LAYER_TYPE.into(),
         };
         let all = stream::iter(first).chain(stream::poll_fn(move |cx| chunks.poll_recv(cx))).map(Ok).boxed();
-        files.insert(name, Descriptor { media_type, ..store.write(all).await? });
+        match store.put(Entry { path: name.clone(), size, chunks: all }).await {
+            Ok(stored) => drop(files.insert(name, Descriptor { media_type, ..stored })),
+            Err(error) => {
+                failure = Some(error);
+                break;
+            }
+        }
+    }
+    drop(entries);
+
+    // A sink fails on a file that the archive has cut short, and the reader fails when the sink has stopped.
+    let links = reading.await;
+    if let Some(error) =
+        failure.filter(|_| links.as_ref().err().is_none_or(|it| it.kind() == io::ErrorKind::BrokenPipe))
+    {
+        return Err(error);
     }
     // The errors of `tar` quote the bytes that it could not parse.
     let unreadable =
         |error: io::Error| format!("not a complete tar archive: {:.80}", error.to_string().escape_debug().to_string());
-    for (name, target) in reading.await.map_err(|error| ImageError::Source(unreadable(error)))? {
+    for (name, target) in links.map_err(|error| ImageError::Source(unreadable(error)))? {
         let target = files.get(&target).cloned();
         files.extend(target.map(|blob| (name, blob)));
     }
@@ -102,8 +147,7 @@ async fn store_files(store: &Store, path: PathBuf) -> Result<Files, ImageError> 
 }
 
 /// Sends the regular files. Stops when the receiver is dropped.
-fn read(path: &Path, files: &mpsc::Sender<(PathBuf, mpsc::Receiver<Bytes>)>) -> io::Result<Links> {
-    let mut file = File::open(path)?;
+fn read(mut file: File, path: &Path, files: &mpsc::Sender<(PathBuf, u64, mpsc::Receiver<Bytes>)>) -> io::Result<Links> {
     let file_bytes = file.metadata()?.len();
     tracing::info!(path = %path.display(), bytes = file_bytes, "importing an image archive");
 
@@ -122,7 +166,7 @@ fn read(path: &Path, files: &mpsc::Sender<(PathBuf, mpsc::Receiver<Bytes>)>) -> 
             links.push((name, clean(&target)));
         } else if kind.is_file() {
             let (chunks, receiver) = mpsc::channel(1);
-            files.blocking_send((name, receiver)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+            files.blocking_send((name, entry.size(), receiver)).map_err(|_| io::ErrorKind::BrokenPipe)?;
             for offset in (0..entry.size()).step_by(CHUNK_BYTES as usize) {
                 let mut chunk = vec![0; CHUNK_BYTES.min(entry.size() - offset) as usize];
                 entry.read_exact(&mut chunk).map_err(|error| match error.kind() {
@@ -132,9 +176,10 @@ fn read(path: &Path, files: &mpsc::Sender<(PathBuf, mpsc::Receiver<Bytes>)>) -> 
                 unreported_bytes += chunk.len();
                 chunks.blocking_send(chunk.into()).map_err(|_| io::ErrorKind::BrokenPipe)?;
 
-                if unreported_bytes >= PROGRESS_BYTES {
+                // A pipe has neither a size nor a position.
+                if unreported_bytes >= PROGRESS_BYTES && file_bytes > 0 {
                     unreported_bytes = 0;
-                    let percent = io::Seek::stream_position(&mut file)? * 100 / file_bytes.max(1);
+                    let percent = io::Seek::stream_position(&mut file)? * 100 / file_bytes;
                     tracing::info!(path = %path.display(), "importing an image archive: {percent}% read");
                 }
             }

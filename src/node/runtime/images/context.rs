@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::records::PullRecords;
+use crate::containerd::store::ImageError;
 use crate::registries::Registries;
 use skiff_base::clock::ClockRef;
 use skiff_client::{Cache, Client};
-use skiff_cri::client::Cri;
+use skiff_cri::client::{Cri, dial};
 use skiff_object::Timestamp;
 
 pub struct Context {
@@ -17,6 +18,7 @@ pub struct Context {
     /// For connections to the kubelets of other nodes.
     pub to_kubelets: Arc<rustls::ClientConfig>,
     pub cri: Cri,
+    pub runtime_socket: PathBuf,
     pub client: Client,
     pub cache: Arc<Cache>,
     pub clock: ClockRef,
@@ -25,9 +27,15 @@ pub struct Context {
     pub pull_records: PullRecords,
     /// Locked while image archives are imported.
     pub image_import: tokio::sync::Mutex<()>,
+    pub cluster: super::cluster::State,
 }
 
 impl Context {
+    /// Opens a connection for one blob, which would use up the flow-control window that CRI calls share.
+    pub async fn bulk_channel(&self) -> Result<tonic::transport::Channel, ImageError> {
+        Ok(dial(&self.runtime_socket).await.map_err(|error| tonic::Status::unavailable(error.to_string()))?)
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp::from_nanos(self.clock.wall_nanos())
     }

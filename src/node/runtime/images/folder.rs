@@ -151,11 +151,12 @@ async fn are_present(ctx: &Context, images: &[String]) -> bool {
 
 async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
     let snapshotter = ctx.snapshotter.as_deref().ok_or_else(|| ImageError::of("the runtime is not containerd"))?;
+    let file = std::fs::File::open(path).map_err(ImageError::of)?;
     let unpacking = Unpacking::begin(ctx).await;
     let store = Store::leased(ctx.cri.channel(), ctx.now()).await?;
     let importing = async {
         let mut names = Vec::new();
-        for (name, target) in unpacking.step(archive::load(&store, path)).await? {
+        for (name, target) in unpacking.step(archive::load(&store, file, path)).await? {
             tracing::info!(image = %name, "unpacking an imported image");
             if !target.is_native() || !unpacking.step(store.unpack(&ctx.cri, &target, snapshotter)).await? {
                 tracing::warn!("skipping {name} in {}: it is built for another platform", path.display());

@@ -1,8 +1,9 @@
 //! Images from registries, archives and other nodes. The kubelet decides which pod may use one, and when it is removed.
 
-mod archive;
+pub mod archive;
 pub mod auth;
-mod compression;
+pub mod cluster;
+pub mod compression;
 pub mod context;
 pub mod folder;
 mod lists;

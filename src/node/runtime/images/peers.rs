@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use k8s_cri::v1::Image;
 use tokio::time::timeout;
 
+use super::cluster::api::Digest;
 use super::context::Context;
 use super::naming;
 use super::reference::Reference;
@@ -29,6 +30,7 @@ use skiff_object::{ObjectRef, Options};
 use skiff_transport::{secure, tcp};
 
 /// `?name=IMAGE` lists the blobs of an image, its index or manifest first; `&digest=DIGEST` returns one.
+/// `?blob=DIGEST` returns a shared blob of the cluster's images; with `&probe=1`, only whether the node has it.
 pub const PATH: &str = "/sharedImages";
 /// Maximum number of nodes that are asked for an image.
 const PEERS_MAX: usize = 16;
@@ -43,11 +45,34 @@ struct Peer {
     tls: Arc<rustls::ClientConfig>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Platforms {
+    Own,
+    /// Every node has the blobs of the cluster's images.
+    All,
+}
+
+/// Reads a blob of the cluster's images from the first node to answer that it has the blob.
+pub(super) async fn shared_blob(ctx: &Context, digest: &Digest) -> Option<Chunks<'static>> {
+    let peers = candidates(ctx, &[], Platforms::All)?;
+    let mut offers = FuturesUnordered::new();
+    for peer in &peers {
+        offers.push(async move { (peer, timeout(LOOKUP_LIMIT, peer.query(format!("blob={digest}&probe=1"))).await) });
+    }
+    loop {
+        if let (peer, Ok(Ok(_))) = offers.next().await?
+            && let Ok(Ok(chunks)) = timeout(STALL_LIMIT, peer.query(format!("blob={digest}"))).await
+        {
+            return Some(chunks);
+        }
+    }
+}
+
 /// Returns `None` if sharing is disabled or no node delivers the image.
 pub async fn fetch(ctx: &Context, image: &str) -> Option<Image> {
     let name = &Reference::parse(image);
     let snapshotter = ctx.snapshotter.as_deref().filter(|_| ctx.sources.shares(&name.registry))?;
-    let mut peers = candidates(ctx, &holders(ctx, &name.to_string()).await)?;
+    let mut peers = candidates(ctx, &holders(ctx, &name.to_string()).await, Platforms::Own)?;
     loop {
         let (index, blobs) = first_offer(&peers, name).await?;
         let peer = peers.swap_remove(index);
@@ -87,8 +112,8 @@ async fn holders(ctx: &Context, name: &str) -> Vec<String> {
     nodes.iter().filter(has_image).map(|node| node.key().name().to_owned()).collect()
 }
 
-/// Ready nodes of this architecture, the `holders` first.
-fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
+/// Ready nodes, the `holders` first.
+fn candidates(ctx: &Context, holders: &[String], platforms: Platforms) -> Option<Vec<Peer>> {
     let tls = &ctx.to_kubelets;
     let snap = ctx.cache.snapshot();
     let own = snap.find::<Node>("", &ctx.node_name)?.object().tree();
@@ -102,7 +127,7 @@ fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
         let port =
             tree.at("status.daemonEndpoints.kubeletEndpoint.Port").and_then(|port| u16::try_from(port.as_u64()?).ok());
         let Some(address) = ip.zip(port) else { continue };
-        if is_same("status.nodeInfo.architecture") && !is_same("metadata.name") {
+        if (platforms == Platforms::All || is_same("status.nodeInfo.architecture")) && !is_same("metadata.name") {
             peers.push(Peer { node: node.name().into(), address: address.into(), tls: tls.clone() });
         }
     }
@@ -156,7 +181,11 @@ impl Peer {
     }
 
     async fn get(&self, name: &Reference, digest: &str) -> Result<Chunks<'static>, ImageError> {
-        let request = http::Request::get(format!("{PATH}?name={name}&digest={digest}"));
+        self.query(format!("name={name}&digest={digest}")).await
+    }
+
+    async fn query(&self, query: String) -> Result<Chunks<'static>, ImageError> {
+        let request = http::Request::get(format!("{PATH}?{query}"));
         let request =
             request.header("Host", self.address.to_string()).body(Empty::<Bytes>::new()).map_err(ImageError::of)?;
         let tcp = tcp(self.address).await.map_err(ImageError::of)?;

@@ -1,0 +1,157 @@
+//! Gets, unpacks, names and keeps the build of an image.
+//!
+//! A lease without an end holds the index or manifest, whose labels hold all other blobs and the unpacked layers. So the
+//! node can name the image again without a network, whoever has removed the name.
+
+use std::collections::BTreeSet;
+
+use super::api::{Digest, Image, Presence, Refusal, Upload, Visibility};
+use super::blobs;
+use crate::containerd::store::{ImageError, Store};
+use crate::images::context::Context;
+use crate::images::folder::IMPORTED;
+use crate::images::reference::Reference;
+use crate::images::unpacking::Unpacking;
+use crate::images::{naming, peers};
+
+const LEASE_PREFIX: &str = "skiff-image-";
+const LEASE_DIGITS: usize = 48;
+/// The label of a lease with the image's full name.
+const NAME_LABEL: &str = "skiff.io/image";
+
+/// The full names of the cluster's images on this node, which garbage collection must keep.
+pub async fn held_names(ctx: &Context) -> Result<BTreeSet<String>, ImageError> {
+    if ctx.snapshotter.is_none() {
+        return Ok(BTreeSet::new());
+    }
+    let leases = Store::new(ctx.cri.channel()).leases(LEASE_PREFIX).await?;
+    Ok(leases.into_iter().filter_map(|mut lease| lease.labels.remove(NAME_LABEL)).collect())
+}
+
+/// Writes nothing, so that it can be asked regularly.
+pub(super) async fn presence(ctx: &Context, image: &Image) -> Result<Presence, Refusal> {
+    let store = Store::new(ctx.cri.channel());
+    if leases_of(&store, &image.name).await? != [lease_id(image)] {
+        return Ok(Presence::Missing);
+    }
+    for blob in &image.blobs {
+        if !store.has(blob.digest.as_str()).await? {
+            return Ok(Presence::Missing);
+        }
+    }
+    if !image.is_native() {
+        return Ok(Presence::Stored);
+    }
+    Ok(if named(ctx, image).await?.is_some() { Presence::Runnable } else { Presence::Missing })
+}
+
+/// Returns the runtime's image, if the name stands for this build.
+pub(super) async fn named(ctx: &Context, image: &Image) -> Result<Option<k8s_cri::v1::Image>, Refusal> {
+    let by_digest = Reference::parse(&image.name).with_digest(image.digest.as_str()).to_string();
+    let found = ctx.cri.image(&image.name).await.map_err(Refusal::failed)?;
+    Ok(found.filter(|found| found.repo_digests.contains(&by_digest)))
+}
+
+/// Gets and unpacks a build, and changes no name.
+pub(super) async fn prepare(ctx: &Context, image: &Image) -> Result<(), Refusal> {
+    gather(ctx, image, Visibility::Shared).await?;
+    unpack(ctx, image).await
+}
+
+/// Makes this build the one that the node keeps under its name. The caller has locked the name.
+pub(super) async fn hold(ctx: &Context, image: &Image) -> Result<(), Refusal> {
+    if presence(ctx, image).await? != Presence::Missing {
+        return Ok(());
+    }
+    prepare(ctx, image).await?;
+
+    let lease = lease_id(image);
+    let labels = [(NAME_LABEL.to_owned(), image.name.clone())].into();
+    let store = Store::with_lease(ctx.cri.channel(), &lease, labels, None).await?;
+    store.retain(image.digest.as_str()).await?;
+    if image.is_native() {
+        naming::publish(ctx, &Store::new(ctx.cri.channel()), &Reference::parse(&image.name), &image.target()).await?;
+        IMPORTED.notify_one();
+    }
+
+    release_except(ctx, &image.name, Some(&lease)).await?;
+    tracing::info!(image = image.name, digest = %image.digest, "stored an image of the cluster");
+    blobs::unstage(ctx, &image.blobs).await
+}
+
+/// Leaves the builds of this name to garbage collection, except the one with the lease `kept`.
+pub(super) async fn release_except(ctx: &Context, name: &str, kept: Option<&str>) -> Result<(), Refusal> {
+    for lease in leases_of(&Store::new(ctx.cri.channel()), name).await? {
+        if Some(lease.as_str()) != kept {
+            Store::of_lease(ctx.cri.channel(), &lease).release().await;
+        }
+    }
+    Ok(())
+}
+
+/// Stages all blobs of the image. Shared blobs that are missing come from other nodes.
+pub(super) async fn gather(ctx: &Context, image: &Image, visibility: Visibility) -> Result<(), Refusal> {
+    let store = Store::new(ctx.cri.channel());
+    blobs::stage(ctx, &image.digest).await?;
+
+    let mut missing = Vec::new();
+    for blob in &image.blobs {
+        if !store.has(blob.digest.as_str()).await? {
+            missing.push(blob.clone());
+        }
+    }
+    blobs::check_room(ctx, missing.iter().fold(0, |sum, blob| sum.saturating_add(blob.size)))?;
+
+    for (at, blob) in missing.iter().enumerate() {
+        if visibility == Visibility::Private || !fetch(ctx, &blob.digest).await? {
+            return Err(Refusal::Lacks(missing[at..].to_vec()));
+        }
+    }
+
+    let links = image.blobs.iter().enumerate().skip(1);
+    let links = links.map(|(at, blob)| (format!("containerd.io/gc.ref.content.skiff.{at}"), blob.digest.to_string()));
+    store.label(image.digest.as_str(), links.collect()).await?;
+    if visibility == Visibility::Shared {
+        for blob in &image.blobs {
+            blobs::share(&store, &blob.digest).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `false` if no other node delivers the blob.
+async fn fetch(ctx: &Context, digest: &Digest) -> Result<bool, Refusal> {
+    let Some(mut chunks) = peers::shared_blob(ctx, digest).await else { return Ok(false) };
+    match blobs::receive(ctx, &Upload::whole(digest, Visibility::Shared), &mut chunks).await {
+        Ok(_) => Ok(true),
+        Err(refusal @ Refusal::NoRoom(_)) => Err(refusal),
+        Err(refusal) => {
+            tracing::warn!(%digest, %refusal, "cannot copy a blob from another node");
+            Ok(false)
+        }
+    }
+}
+
+pub(super) async fn unpack(ctx: &Context, image: &Image) -> Result<(), Refusal> {
+    if !image.is_native() {
+        return Ok(());
+    }
+    let snapshotter = ctx.snapshotter.as_deref().ok_or(Refusal::Unsupported)?;
+    let unpacking = Unpacking::begin(ctx).await;
+    let store = Store::leased(ctx.cri.channel(), ctx.now()).await?;
+    let unpacked = unpacking.step(store.unpack(&ctx.cri, &image.target(), snapshotter)).await;
+    store.release().await;
+    unpacking.end(ctx).await;
+
+    if unpacked? { Ok(()) } else { Err(Refusal::Damaged("its index names the wrong platform for a manifest".into())) }
+}
+
+async fn leases_of(store: &Store, name: &str) -> Result<Vec<String>, ImageError> {
+    let leases = store.leases(LEASE_PREFIX).await?.into_iter();
+    Ok(leases.filter(|lease| lease.labels.get(NAME_LABEL).is_some_and(|it| it == name)).map(|it| it.id).collect())
+}
+
+fn lease_id(image: &Image) -> String {
+    let hash = Digest::of(format!("{}@{}", image.name, image.digest).as_bytes());
+    format!("{LEASE_PREFIX}{}", &hash.digits()[..LEASE_DIGITS])
+}

@@ -1,0 +1,93 @@
+//! Images of pods that may come to this node by fail-over, or with a volume.
+//!
+//! A copy brings its pull record along, so an image that needs a pull secret needs the same secret here.
+
+use k8s_cri::v1::PodSandboxConfig;
+
+use super::api::{Blob, Copy, Digest, Image, Refusal, Visibility};
+use super::{blobs, holding};
+use crate::containerd::store::Store;
+use crate::images::context::Context;
+use crate::images::folder::IMPORTED;
+use crate::images::naming::{self, unrecorded};
+use crate::images::records::Known;
+use crate::images::reference::Reference;
+
+/// The full names that garbage collection keeps until the disk is so full that pods would be evicted.
+pub fn names(ctx: &Context) -> Vec<String> {
+    ctx.cluster.standby_names.lock().clone()
+}
+
+pub(super) async fn keep(ctx: &Context, names: Vec<String>) -> Result<Vec<String>, Refusal> {
+    ctx.cluster.standby_names.lock().clone_from(&names);
+    lacking(ctx, &names).await
+}
+
+pub(super) async fn lacking(ctx: &Context, names: &[String]) -> Result<Vec<String>, Refusal> {
+    let mut lacking = Vec::new();
+    for name in names {
+        if ctx.cri.image(name).await.map_err(Refusal::failed)?.is_none() {
+            lacking.push(name.clone());
+        }
+    }
+    Ok(lacking)
+}
+
+pub(super) async fn export(ctx: &Context, name: &str) -> Result<Option<Copy>, Refusal> {
+    let store = Store::new(ctx.cri.channel());
+    let present = ctx.cri.image(name).await.map_err(Refusal::failed)?;
+    let Some((present, target)) = present.zip(store.target(name).await?) else { return Ok(None) };
+    let access = match ctx.pull_records.known(name, &present).map_err(unrecorded)? {
+        Known::Preloaded => None,
+        Known::Pulled(access) => Some(access),
+    };
+
+    let mut blobs = Vec::new();
+    for blob in store.blobs(&target).await? {
+        blobs.push(Blob { digest: blob.digest.try_into().map_err(Refusal::failed)?, size: blob.size.unsigned_abs() });
+    }
+    let image = Image {
+        name: name.into(),
+        digest: Digest::try_from(target.digest).map_err(Refusal::failed)?,
+        media_type: target.media_type,
+        architectures: vec![skiff_base::platform::arch().into()],
+        blobs,
+    };
+    Ok(Some(Copy { image, access }))
+}
+
+pub(super) async fn adopt(ctx: &Context, copy: &Copy) -> Result<(), Refusal> {
+    let Copy { image, access } = copy;
+    if !image.is_native() {
+        return Err(Refusal::failed("the pod's node has another architecture"));
+    }
+    holding::gather(ctx, image, Visibility::Private).await?;
+    holding::unpack(ctx, image).await?;
+
+    let _changing = ctx.cluster.names.lock(&image.name).await;
+    let store = Store::new(ctx.cri.channel());
+    if store.target(&image.name).await?.is_none() {
+        let name = Reference::parse(&image.name);
+        if let Some(access) = access {
+            ctx.pull_records.begin(&image.name, None).map_err(unrecorded)?;
+            let present = naming::assign(ctx, &store, &name, &image.target()).await?;
+            ctx.pull_records.end(&image.name, Some((&present, access)), ctx.now()).map_err(unrecorded)?;
+        } else {
+            naming::publish(ctx, &store, &name, &image.target()).await?;
+        }
+        tracing::info!(image = image.name, "stored the image of a pod that may come to this node");
+        IMPORTED.notify_one();
+    }
+    blobs::unstage(ctx, &image.blobs).await
+}
+
+pub(super) async fn pull(ctx: &Context, name: &str) -> Result<(), Refusal> {
+    let sandbox = PodSandboxConfig::default();
+    let pulled = tokio::select! {
+        pulled = Box::pin(crate::images::pull::pull_giving_way(ctx, name, &[], &sandbox)) => pulled,
+        why = Box::pin(crate::images::progress::until_stalled(ctx, ())) => Ok(Err(why)),
+    };
+    pulled.map_err(Refusal::failed)?.map_err(Refusal::Failed)?;
+    IMPORTED.notify_one();
+    Ok(())
+}
