@@ -17,6 +17,8 @@ pub struct Survey {
     snapshots: Vec<Saved>,
     /// The highest sequence number among them, and among the files that may be of any cluster.
     sequence: i64,
+    /// A file that may be a snapshot of this cluster has told no lineage.
+    has_unknown: bool,
 }
 
 /// A server, with all that it knows without the destination.
@@ -56,12 +58,20 @@ impl Survey {
                     survey.snapshots.push(saved);
                     sequence
                 }
-                _ => Name::sequence_of(&name),
+                _ => {
+                    survey.has_unknown = true;
+                    Name::sequence_of(&name)
+                }
             };
             survey.sequence = survey.sequence.max(sequence.unwrap_or(0));
         }
         survey.snapshots.sort_by_cached_key(|saved| Reverse(saved.sequence()));
         survey
+    }
+
+    /// Returns the lowest revision that a restore could bring back, if all snapshots have told theirs.
+    pub fn earliest_revision(&self) -> Option<Revision> {
+        self.snapshots.iter().map(|saved| saved.lineage.revision).min().filter(|_| !self.has_unknown)
     }
 
     /// If the destination is ahead of the server, returns the last revision that the two are known to share.

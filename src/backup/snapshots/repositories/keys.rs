@@ -83,7 +83,7 @@ impl MasterKey {
         hex(&self.derive_bytes(purpose, text))
     }
 
-    fn derive_bytes(&self, purpose: &str, text: &str) -> [u8; 32] {
+    pub fn derive_bytes(&self, purpose: &str, text: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         let tag = hmac::sign(&key, format!("{purpose}\n{text}").as_bytes());
         std::array::from_fn(|at| tag.as_ref()[at])

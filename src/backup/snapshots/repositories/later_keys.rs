@@ -51,6 +51,10 @@ impl Keys {
         key.map(|key| key.password(id))
     }
 
+    pub fn newest_first(self) -> Vec<MasterKey> {
+        self.later.into_iter().rev().chain([self.master]).collect()
+    }
+
     /// The repositories that the claim of `id` may have, the newest last.
     pub fn generations(&self, id: &RepositoryId) -> Vec<RepositoryId> {
         std::iter::once(id.first()).chain(self.later.iter().map(|key| key.repository(id))).collect()

@@ -3,6 +3,7 @@
 //! ```text
 //! volumes/CLUSTER/_keys/COPY              the master key, sealed with a token
 //! volumes/CLUSTER/_keys/later-COPY        the later keys, sealed with the same token
+//! volumes/CLUSTER/_images/                the blobs of the cluster's images
 //! volumes/CLUSTER/NAMESPACE/CLAIM_UID/    a repository, as stock restic lays it out; with `.key-GENERATION`, a later one
 //! ```
 
