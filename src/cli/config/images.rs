@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
 use super::NodeConfig;
@@ -14,6 +14,31 @@ use skiff_runtime::images::context::ImageSources;
 use skiff_runtime::registries::{self, Registries};
 
 const REGISTRIES_FILE: &str = "/etc/skiff/registries.yaml";
+
+#[derive(Debug, Subcommand)]
+pub enum ImageCommand {
+    /// Put the images of an archive on all nodes, as in `docker save app:dev | skiff image import -`
+    Import {
+        /// Archive in Docker's format or with an OCI layout, plain or packed with gzip or zstd; - is standard input
+        #[arg(value_name = "FILE")]
+        archive: PathBuf,
+        #[command(flatten)]
+        api: crate::commands::KubeconfigFlag,
+    },
+    /// List the images of the cluster, with their nodes and pods
+    List(crate::commands::KubeconfigFlag),
+    /// Remove an image from the cluster and its nodes
+    Remove {
+        /// Name of the image, such as app:dev
+        #[arg(value_name = "IMAGE")]
+        name: String,
+        /// Remove it although pods use it; their containers then cannot restart
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        api: crate::commands::KubeconfigFlag,
+    },
+}
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Images")]

@@ -107,7 +107,10 @@ fn review(resource: &Resource) -> bool {
 /// Whether the request is long-running.
 pub(super) fn is_long(line: &RequestLine) -> bool {
     const LONG: &[&str] = &["exec", "attach", "portforward", "proxy", "log"];
-    line.verb == "watch" || line.target.as_ref().is_some_and(|target| LONG.contains(&target.subresource.as_str()))
+    // The layers of an image take as long as they take.
+    line.verb == "watch"
+        || line.path.starts_with("/v2/")
+        || line.target.as_ref().is_some_and(|target| LONG.contains(&target.subresource.as_str()))
 }
 
 pub(super) fn load_of(line: &RequestLine) -> Load {

@@ -1,0 +1,82 @@
+//! Saves the blobs of the cluster's images at the destination of backups, as soon as they are imported.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::nodes::Nodes;
+use skiff_backup::repositories::{self, Repositories};
+use skiff_base::backoff::Backoff;
+use skiff_base::error::ErrorChain;
+use skiff_base::health::Fault;
+use skiff_client::{Cache, Client};
+use skiff_object::Options;
+use skiff_runtime::images::cluster::api::{Blob, CLUSTER_IMAGE, Image};
+
+/// The destination is compared with the images again after this time.
+const SWEEP_PERIOD: Duration = Duration::from_secs(6 * 3600);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
+
+static NOT_BACKED_UP: Fault = Fault::warning(
+    "ImagesNotBackedUp",
+    "images of the cluster are not at the destination of backups, so a restored site would lack them",
+    "Check the destination. If no node has the image, import it again.",
+)
+.after_secs(60);
+
+pub async fn run(nodes: &Nodes, cache: &Cache, client: &Client, destination: &Arc<Repositories>) {
+    let _reported = NOT_BACKED_UP.clear_on_drop();
+    let mut changes = cache.subscribe(&[&CLUSTER_IMAGE]);
+    let mut failures = 0;
+    loop {
+        let pause = if failures == 0 { SWEEP_PERIOD } else { RETRY.delay(failures) };
+        let _ = tokio::time::timeout(pause, changes.next()).await;
+
+        let failure = synchronize(nodes, client, destination).await.err();
+        if let Some(error) = &failure {
+            tracing::warn!(error, "cannot back up the images of the cluster");
+        }
+        NOT_BACKED_UP.set("", failure.as_deref());
+        failures = if failure.is_some() { failures + 1 } else { 0 };
+    }
+}
+
+async fn synchronize(nodes: &Nodes, client: &Client, destination: &Arc<Repositories>) -> Result<(), String> {
+    // Blobs are erased by this list, so it does not come from the cache.
+    let list = client.list(&CLUSTER_IMAGE, "", Options::default()).await.map_err(|status| status.message)?;
+    let images: Vec<Image> = list.items.iter().filter_map(Image::read).collect();
+    // Other tasks report a destination that does not work.
+    if images.is_empty() && !destination.has_image_blobs().await.unwrap_or(false) {
+        return Ok(());
+    }
+
+    let mut saved = destination.image_blobs().await.map_err(describe)?;
+    let mut result = Ok(());
+    for image in &images {
+        for blob in &image.blobs {
+            if !saved.has(blob.digest.as_str(), blob.size)
+                && let Err(why) = save(nodes, &mut saved, blob).await
+            {
+                result = Err(format!("{}: {why}", image.name));
+                break;
+            }
+        }
+    }
+
+    // An object that this release cannot read may refer to any blob.
+    if images.len() == list.items.len() {
+        let used = Vec::from_iter(images.iter().flat_map(|image| &image.blobs).map(|blob| blob.digest.as_str()));
+        saved.keep_only(&used, list.revision).await.map_err(describe)?;
+    }
+    result
+}
+
+async fn save(nodes: &Nodes, saved: &mut repositories::ImageBlobs, blob: &Blob) -> Result<(), String> {
+    let holder = nodes.locate(std::slice::from_ref(&blob.digest)).await.remove(&blob.digest);
+    let node = holder.ok_or_else(|| format!("no reachable node has {}", blob.digest))?.node;
+    let chunks = nodes.download(&node, &blob.digest).await.map_err(|refusal| format!("node {node}: {refusal}"))?;
+    saved.write(blob.digest.as_str(), blob.size, chunks).await.map_err(describe)
+}
+
+fn describe(error: repositories::Error) -> String {
+    ErrorChain(&error).to_string()
+}
