@@ -39,7 +39,7 @@ pub use repository::Backups;
 
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
-use skiff_object::Status;
+use skiff_object::{ObjectRef, Status};
 
 /// The service account in `kube-system` that has the permissions of these controllers.
 pub const ACCOUNT: &str = "local-volume-controller";
@@ -48,6 +48,16 @@ pub const ACCOUNT: &str = "local-volume-controller";
 pub trait Kubelets: Send + Sync + 'static {
     /// Posts `body`, and returns the body of the answer.
     fn ask<'a>(&'a self, node: &'a str, path: &'a str, body: Bytes) -> BoxFuture<'a, Result<Bytes, Status>>;
+
+    /// Gives the node `target` the images of pods on `source`. The reason `ServiceUnavailable` is that of an outage.
+    fn provide_images<'a>(
+        &'a self,
+        _pods: &'a [ObjectRef],
+        _source: &'a str,
+        _target: &'a str,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 /// What the controllers of this crate share during one term of a leader.

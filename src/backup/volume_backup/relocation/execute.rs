@@ -295,6 +295,7 @@ impl Execution<'_> {
         let mirror = self.mirror();
         let report = |progress: Progress| self.set_progress(progress);
 
+        self.provide_images().await?;
         let mut previous = None;
         for _ in 0..PASSES_MAX {
             let pass = mirror.pass(&*ctx.kubelets, &report).await?;
@@ -304,6 +305,24 @@ impl Execution<'_> {
             previous = Some(pass);
         }
         Ok(write(entering(self.record, Stage::Copied, ctx.cache.now())))
+    }
+
+    /// Gives the move up while its pods still run, if they could not start on the new node.
+    async fn provide_images(&self) -> Result<(), StepError> {
+        let Record { source, target, .. } = self.record;
+        let mut pods = super::pods::users(self.snap, self.volume);
+        // A pod that does not run loses nothing, and may name an image that does not exist.
+        pods.retain(|pod| pod.status.phase == "Running");
+        if pods.is_empty() || source.node == target.node {
+            return Ok(());
+        }
+
+        let pods = Vec::from_iter(pods.iter().map(|pod| pod.object().clone()));
+        let provided = self.relocator.ctx.kubelets.provide_images(&pods, &source.node, &target.node).await;
+        provided.map_err(|status| {
+            let why = format!("node {}: {}", target.node, status.message);
+            if status.is(Reason::ServiceUnavailable) { StepError::Temporary(why) } else { StepError::Permanent(why) }
+        })
     }
 
     async fn restore(&self, backup: &Backup) -> Result<Outcome, StepError> {
