@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use skiff_object::view::Pod;
 use skiff_object::{ObjectRef, TreePath};
 use skiff_runtime::images::cluster::api::{Presence, Refusal};
 use skiff_runtime::images::reference::{self, Reference};
@@ -34,7 +35,7 @@ pub struct User {
 pub(crate) fn users(pods: &[ObjectRef]) -> BTreeMap<String, Vec<User>> {
     let mut users = BTreeMap::<_, Vec<_>>::new();
     for pod in pods {
-        let view = pod.view::<skiff_object::view::Pod>();
+        let view = pod.view::<Pod>();
         if view.is_terminal() {
             continue;
         }

@@ -18,6 +18,7 @@ use skiff_runtime::containerd::oci::{DOCUMENT_BYTES_MAX, Descriptor};
 use skiff_runtime::containerd::store::{Chunks, ImageError};
 use skiff_runtime::images::archive::{Entry, Sink};
 use skiff_runtime::images::cluster::api::Digest;
+use skiff_runtime::images::compression;
 
 /// A file of this size is kept whatever it contains.
 const SMALL_BYTES_MAX: u64 = 4 << 10;
@@ -51,7 +52,7 @@ impl<'a> Uploader<'a> {
         let Entry { path, size, mut chunks } = entry;
         let first = chunks.try_next().await?.unwrap_or_default();
         let is_document = size <= DOCUMENT_BYTES_MAX as u64 && matches!(first.trim_ascii_start(), [b'{' | b'[', ..]);
-        let is_packed = !is_document && skiff_runtime::images::compression::detect(&first).is_some();
+        let is_packed = !is_document && compression::detect(&first).is_some();
         let named = digest_in(&path, is_packed);
         let chunks = stream::iter([Ok(first)]).chain(chunks).map_err(io::Error::other).boxed();
 

@@ -21,7 +21,7 @@ use skiff_apiserver::extension::Reply;
 use skiff_base::names::shortened;
 use skiff_client::DeleteOptions;
 use skiff_object::kind::{NODE, POD};
-use skiff_object::tree::json;
+use skiff_object::tree::{json, to_tree};
 use skiff_object::{ObjectRef, Options, Reason};
 use skiff_runtime::containerd::image::PAUSE_IMAGE;
 use skiff_runtime::containerd::oci::{DOCUMENT_BYTES_MAX, Descriptor, Manifest};
@@ -122,7 +122,7 @@ impl Registry {
     async fn write_record(&self, image: &Image, user: &str) -> Result<(), Error> {
         let object = json!({
             "metadata": {"name": object_name(&image.name), "annotations": {PUSHED_BY: user}},
-            "spec": skiff_object::tree::to_tree(image),
+            "spec": to_tree(image),
         });
         match self.client.apply(&CLUSTER_IMAGE, object, FIELD_MANAGER, true).await {
             Ok(_) => Ok(()),
@@ -276,7 +276,7 @@ fn obstacle(outcomes: &Outcomes, users: &[User], can_run: impl Fn(&str) -> bool)
 
     let is_unproven = !holders.iter().any(|node| can_run(node));
     for (node, refusal) in failures {
-        // The pods on that node could no longer restart.
+        // The pods on that node could no longer be replaced.
         let is_needed = users.iter().any(|user| user.node == *node);
         if is_unproven || is_needed || holders.len() < COPIES_MIN {
             return Some(format!("node {node}: {refusal}"));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_does_not_replace_one_whose_pod_could_not_restart() {
+    fn a_build_does_not_replace_one_whose_pod_could_have_no_successor() {
         assert!(!is_accepted("oof", Some(2)) && !is_accepted("oox", Some(2)));
         assert!(is_accepted("oof", Some(0)) && is_accepted("ooa", Some(2)));
     }

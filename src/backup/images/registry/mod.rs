@@ -5,7 +5,7 @@
 
 mod blobs;
 mod contents;
-mod error;
+pub mod error;
 mod images;
 pub mod route;
 

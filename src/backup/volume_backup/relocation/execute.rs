@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::pods::users;
 use super::request::{Request, claim_of, final_status, status_of};
 use super::step::{self, Step, entering, next_step};
 use super::{HELD_PAUSE, Next, Relocator, StepError, WAIT_PAUSE};
@@ -310,7 +311,7 @@ impl Execution<'_> {
     /// Gives the move up while its pods still run, if they could not start on the new node.
     async fn provide_images(&self) -> Result<(), StepError> {
         let Record { source, target, .. } = self.record;
-        let mut pods = super::pods::users(self.snap, self.volume);
+        let mut pods = users(self.snap, self.volume);
         // A pod that does not run loses nothing, and may name an image that does not exist.
         pods.retain(|pod| pod.status.phase == "Running");
         if pods.is_empty() || source.node == target.node {

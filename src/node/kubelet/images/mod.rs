@@ -19,7 +19,7 @@ use super::pods::plan::Waiting;
 use skiff_base::duration::show_secs as go_duration;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
-use skiff_object::{Status, Timestamp};
+use skiff_object::{Status, Timestamp, TreePath};
 use skiff_pod::sources;
 use skiff_pod::sources::PullSecret;
 use skiff_pod::spec::{Container, NodePod};
@@ -87,7 +87,7 @@ impl Images {
         }
 
         // No registry has a say about a name of the cluster, whatever the pull policy is.
-        match Box::pin(cluster::current(&ctx.images, name)).await {
+        match Box::pin(cluster::current(&ctx.images, name, start_of(pod, request.container))).await {
             Ok(None) => (),
             Ok(Some(image)) => {
                 let message = format!("Container image {name:?} is an image of the cluster, and present on machine");
@@ -324,6 +324,13 @@ impl Failures {
         self.waits.clear(key);
         self.last.remove(key);
     }
+}
+
+/// An image volume has no container.
+fn start_of(pod: &NodePod, container: Option<&str>) -> cluster::Start {
+    let mut statuses = pod.status.items("containerStatuses").iter().chain(pod.status.items("initContainerStatuses"));
+    let has_run = statuses.any(|it| Some(it.text("name")) == container && !it.text("containerID").is_empty());
+    if has_run { cluster::Start::Again } else { cluster::Start::First }
 }
 
 /// The secrets that could be read, and the names of the others. The image may be public, or another secret may do.

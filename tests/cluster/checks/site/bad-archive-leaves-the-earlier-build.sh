@@ -29,7 +29,7 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode="w|") as tar:
         info = tarfile.TarInfo(name); info.size = len(data); tar.addfile(info, io.BytesIO(data))
 ' $(field node/n1 .status.nodeInfo.architecture) >$D/packed.tar
 is "an image that is too large only when it is unpacked" ".*disk.*" "$(refusal $D/packed.tar)"
-within 20 '[ $(used_mib) -lt 40 ]'; before=$(used_mib)
+within 20 '[ $(used_mib) -lt 40 ]'; before=$(used_mib); echo "in use: $before MiB"
 
 build app:dev stopped --filler-mib 40 >$D/large.tar; mkfifo $D/slow
 LAB_KUBECONFIG=$D/laptop.kc background 0 sh -c 'echo $$ >"$0"; exec skiff image import "$1"' $D/import.pid $D/slow

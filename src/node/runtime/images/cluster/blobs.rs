@@ -8,7 +8,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use tokio::sync::Semaphore;
 
 use super::api::{Blob, Digest, Refusal, Upload, Visibility};
-use crate::containerd::store::{Chunks, Store};
+use crate::containerd::store::{Chunks, ImageError, Store};
 use crate::images::context::Context;
 use crate::images::unpacking::Unpacking;
 use skiff_base::rand::{self, SystemRand};
@@ -89,7 +89,7 @@ async fn write(ctx: &Context, store: &Store, upload: &Upload, chunks: &mut Chunk
 /// Ends `chunks` with an error if they stall, or if the disk could not also take them unpacked.
 fn guarded<'a>(
     ctx: &'a Context,
-    chunks: &'a mut (impl Stream<Item = Result<Bytes, crate::containerd::store::ImageError>> + Unpin + Send),
+    chunks: &'a mut (impl Stream<Item = Result<Bytes, ImageError>> + Unpin + Send),
     offset: u64,
 ) -> impl Stream<Item = Result<Bytes, Refusal>> + Send {
     stream::try_unfold((chunks, offset), move |(chunks, before)| async move {

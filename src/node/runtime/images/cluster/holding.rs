@@ -61,7 +61,8 @@ pub(super) async fn prepare(ctx: &Context, image: &Image) -> Result<(), Refusal>
 /// Makes this build the one that the node keeps under its name. The caller has locked the name.
 pub(super) async fn hold(ctx: &Context, image: &Image) -> Result<(), Refusal> {
     if presence(ctx, image).await? != Presence::Missing {
-        return Ok(());
+        // The same build may have been pushed again.
+        return blobs::unstage(ctx, &image.blobs).await;
     }
     prepare(ctx, image).await?;
 

@@ -20,7 +20,7 @@ use skiff_base::locks::Locks;
 use skiff_client::Cache;
 
 pub use holding::held_names;
-pub use records::{current, follow, watch};
+pub use records::{Start, current, follow, watch};
 
 #[derive(Default)]
 pub struct State {

@@ -13,6 +13,7 @@ use super::holding;
 use crate::containerd::store::Store;
 use crate::images::context::Context;
 use crate::images::folder::IMPORTED;
+use crate::images::naming::unrecorded;
 use crate::images::reference::Reference;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
@@ -22,6 +23,15 @@ use skiff_object::Revision;
 /// After this time, the node goes by the last object that it has seen.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
+
+/// Tells whether a container has run before in its pod.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// The container waits for the current build.
+    First,
+    /// The container takes the build that the node has, since the next one may never arrive over a broken link.
+    Again,
+}
 
 /// Starts to watch the ClusterImages. They have a cache of their own, so that an earlier server holds up no other watch.
 pub fn watch(ctx: &Context, scope: &Scope) {
@@ -59,7 +69,7 @@ pub async fn follow(ctx: &Context) {
 }
 
 /// Returns the build from which a container with this image must start, or `None` if the cluster has none for this node.
-pub async fn current(ctx: &Context, image: &str) -> Result<Option<k8s_cri::v1::Image>, Refusal> {
+pub async fn current(ctx: &Context, image: &str, start: Start) -> Result<Option<k8s_cri::v1::Image>, Refusal> {
     let Some(cache) = ctx.cluster.records.get() else { return Ok(None) };
     let name = Reference::parse(image).to_string();
     let is_listed = cache.snapshot().has_reached(&CLUSTER_IMAGE.resource(), Revision(1));
@@ -69,7 +79,11 @@ pub async fn current(ctx: &Context, image: &str) -> Result<Option<k8s_cri::v1::I
 
     // A node that has just come back may learn of a pod before it learns of the new build.
     let Some(wanted) = read(ctx, &name).await.ok().flatten().filter(Image::is_native) else { return Ok(None) };
-    if let Some(present) = holding::named(ctx, &wanted).await?
+    let usable = match start {
+        Start::First => holding::named(ctx, &wanted).await?,
+        Start::Again => ctx.cri.image(&name).await.map_err(Refusal::failed)?,
+    };
+    if let Some(present) = usable
         && ctx.pull_records.is_public(&Reference::parse(&name), &present)
     {
         return Ok(Some(present));
@@ -77,7 +91,7 @@ pub async fn current(ctx: &Context, image: &str) -> Result<Option<k8s_cri::v1::I
 
     converge(ctx, &name).await?;
     let present = holding::named(ctx, &wanted).await?.ok_or_else(|| Refusal::failed("it has just been replaced"))?;
-    ctx.pull_records.open(&name, &present, ctx.now()).map_err(crate::images::naming::unrecorded)?;
+    ctx.pull_records.open(&name, &present, ctx.now()).map_err(unrecorded)?;
     Ok(Some(present))
 }
 

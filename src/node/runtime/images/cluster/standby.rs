@@ -10,6 +10,8 @@ use crate::containerd::store::Store;
 use crate::images::context::Context;
 use crate::images::folder::IMPORTED;
 use crate::images::naming::{self, unrecorded};
+use crate::images::progress::until_stalled;
+use crate::images::pull::pull_giving_way;
 use crate::images::records::Known;
 use crate::images::reference::Reference;
 
@@ -84,8 +86,8 @@ pub(super) async fn adopt(ctx: &Context, copy: &Copy) -> Result<(), Refusal> {
 pub(super) async fn pull(ctx: &Context, name: &str) -> Result<(), Refusal> {
     let sandbox = PodSandboxConfig::default();
     let pulled = tokio::select! {
-        pulled = Box::pin(crate::images::pull::pull_giving_way(ctx, name, &[], &sandbox)) => pulled,
-        why = Box::pin(crate::images::progress::until_stalled(ctx, ())) => Ok(Err(why)),
+        pulled = Box::pin(pull_giving_way(ctx, name, &[], &sandbox)) => pulled,
+        why = Box::pin(until_stalled(ctx, ())) => Ok(Err(why)),
     };
     pulled.map_err(Refusal::failed)?.map_err(Refusal::Failed)?;
     IMPORTED.notify_one();
