@@ -34,6 +34,13 @@ on 0 buildah "${STORAGE[@]}" manifest create both containers-storage:local.test/
 on 0 buildah "${STORAGE[@]}" manifest push -q --all --cert-dir $D/certs both docker://$R/both:1
 is "buildah, with two architectures" "buildah .*riscv64.*" "$(sees both:1 2) $(image list | grep both:1)"
 
+head -c 300000 /dev/urandom >$D/blob; split -n 2 $D/blob $D/part; digest=sha256:$(sha256sum <$D/blob | cut -c1-64)
+admin /v2/x/blobs/uploads/ -X POST -D $D/head >/dev/null; upload=$(awk '$1 == "location:" { print $2 }' $D/head | tr -d '\r')
+part() { admin "$1" -X $2 -H "Content-Range: $3" --data-binary @$D/part$4; }
+is "an upload in parts, one of which is sent twice" "202 416 204 0-149999 201" "$(part $upload PATCH 0-149999 aa) $(part $upload PATCH 0-149999 aa) \
+$(admin $upload -D $D/head) $(grep -o '0-[0-9]*' <(grep ^range $D/head)) $(part "$upload?digest=$digest" PUT 150000-299999 ab)"
+is "the blob" "200 same" "$(admin /v2/x/blobs/$digest) $(cmp $D/body $D/blob && echo same)"
+
 on 0 skopeo delete --cert-dir $D/certs docker://$R/pushed:1
 is "a removal by skopeo" "" "$(image list | grep pushed:1)"
 tally
