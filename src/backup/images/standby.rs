@@ -14,7 +14,7 @@ use skiff_failover::mobility::{self, Mobility};
 use skiff_object::kind::{NODE, POD};
 use skiff_object::view::{Node, Pod};
 use skiff_object::{Key, ObjectRef, Reason, Status, TreePath};
-use skiff_runtime::images::cluster::api::{CLUSTER_IMAGE, Copy, Refusal, Request, Upload, Visibility, object_name};
+use skiff_runtime::images::cluster::api::{CLUSTER_IMAGE, PodImage, Refusal, Request, Upload, Visibility, object_name};
 
 /// In a larger cluster, only so many of the nodes that could take a pod get its images.
 const PLACES_MAX: usize = 8;
@@ -132,7 +132,8 @@ impl Nodes {
     }
 
     async fn copy(&self, name: &str, source: &str, target: &str) -> Result<(), Refusal> {
-        let copy: Option<Copy> = self.ask(source, &Request::Export { name: name.into() }).await.map_err(on(source))?;
+        let copy: Option<PodImage> =
+            self.ask(source, &Request::Export { name: name.into() }).await.map_err(on(source))?;
         // The source must not choose the name.
         let copy = copy.filter(|copy| copy.image.name == name);
         let adoption = Request::Adopt(copy.ok_or_else(|| Refusal::failed(format!("node {source} does not have it")))?);

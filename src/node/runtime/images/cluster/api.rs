@@ -61,7 +61,7 @@ pub struct Image {
 
 /// An image of a pod on its way to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Copy {
+pub struct PodImage {
     pub image: Image,
     /// The credentials with which the image was pulled. A preloaded image has none.
     pub access: Option<Access>,
@@ -111,10 +111,10 @@ pub enum Request {
     Lacking(Vec<String>),
     /// As `Lacking`, and replaces the names that the node keeps for pods of other nodes.
     StandBy(Vec<String>),
-    /// Answers with an optional [`Copy`] of any image that the node has.
+    /// Answers with a [`PodImage`], or with `None` if the node has no image of this name.
     Export { name: String },
     /// Stores a copy, unless the node has an image of that name.
-    Adopt(Copy),
+    Adopt(PodImage),
     /// Pulls an image without the credentials of a pod.
     Pull { name: String },
 }

@@ -37,7 +37,10 @@ pub async fn answer(ctx: &Context, request: Request) -> Result<Value, Refusal> {
     match request {
         Request::Find(digests) => to_value(blobs::find(ctx, &digests).await?),
         Request::CheckRoom { bytes } => to_value(blobs::check_room(ctx, bytes)?),
-        Request::Cancel(upload) => to_value(blobs::cancel(ctx, &upload).await),
+        Request::Cancel(upload) => {
+            blobs::cancel(ctx, &upload).await;
+            Ok(Value::Null)
+        }
         Request::Prepare(image) => to_value(holding::prepare(ctx, &image).await?),
         Request::Discard(image) => to_value(blobs::unstage(ctx, &image.blobs).await?),
         Request::Converge { name } => to_value(records::converge(ctx, &name).await?),

@@ -4,7 +4,7 @@
 
 use k8s_cri::v1::PodSandboxConfig;
 
-use super::api::{Blob, Copy, Digest, Image, Refusal, Visibility};
+use super::api::{Blob, Digest, Image, PodImage, Refusal, Visibility};
 use super::{blobs, holding};
 use crate::containerd::store::Store;
 use crate::images::context::Context;
@@ -35,7 +35,7 @@ pub(super) async fn lacking(ctx: &Context, names: &[String]) -> Result<Vec<Strin
     Ok(lacking)
 }
 
-pub(super) async fn export(ctx: &Context, name: &str) -> Result<Option<Copy>, Refusal> {
+pub(super) async fn export(ctx: &Context, name: &str) -> Result<Option<PodImage>, Refusal> {
     let store = Store::new(ctx.cri.channel());
     let present = ctx.cri.image(name).await.map_err(Refusal::failed)?;
     let Some((present, target)) = present.zip(store.target(name).await?) else { return Ok(None) };
@@ -55,11 +55,11 @@ pub(super) async fn export(ctx: &Context, name: &str) -> Result<Option<Copy>, Re
         architectures: vec![skiff_base::platform::arch().into()],
         blobs,
     };
-    Ok(Some(Copy { image, access }))
+    Ok(Some(PodImage { image, access }))
 }
 
-pub(super) async fn adopt(ctx: &Context, copy: &Copy) -> Result<(), Refusal> {
-    let Copy { image, access } = copy;
+pub(super) async fn adopt(ctx: &Context, copy: &PodImage) -> Result<(), Refusal> {
+    let PodImage { image, access } = copy;
     if !image.is_native() {
         return Err(Refusal::failed("the pod's node has another architecture"));
     }
