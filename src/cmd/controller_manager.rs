@@ -139,6 +139,7 @@ impl ControllerManager {
             if let Some(path) = &self.storage_path {
                 self.start_local_storage(scope, &client, &recorder, path);
             }
+            self.start_images(scope, &client);
             self.packaged.start(scope, &self.cache, &client, &recorder);
         }
         if let Some(config) = &self.scheduler {
@@ -146,6 +147,15 @@ impl ControllerManager {
             let client = self.client(user, "kube-scheduler", term);
             let recorder = EventRecorder::start(scope, client.clone(), self.clock.clone(), scheduler::NAME, "");
             scheduler::start(scope, config, &self.cache, &client, &recorder, &self.rand);
+        }
+    }
+
+    fn start_images(&self, scope: &Scope, client: &Client) {
+        let nodes = skiff_images::Nodes::new(self.api.clone(), None);
+        let destination = self.volume_backups.as_ref().map(|(repositories, _)| repositories.clone());
+        skiff_images::start(scope, &nodes, &self.cache, client, destination);
+        if self.failover.is_some() {
+            skiff_images::start_standby(scope, &nodes, &self.cache);
         }
     }
 

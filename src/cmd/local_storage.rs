@@ -11,8 +11,8 @@ use skiff_apiserver::subresources::connect::ask_kubelet;
 use skiff_client::volumes::Claim;
 use skiff_client::volumes::local::LIST_PATH;
 use skiff_controllers::local_path::Nodes;
-use skiff_object::Status;
 use skiff_object::local_volume::{Done, LocalVolume, PATH};
+use skiff_object::{ObjectRef, Status};
 use skiff_volume_api::jobs::JobState;
 use skiff_volume_api::mirror;
 use skiff_volume_backup::{Context, source};
@@ -24,6 +24,15 @@ pub struct LocalNodes(pub Arc<Context>);
 impl skiff_volume_backup::Kubelets for Kubelets {
     fn ask<'a>(&'a self, node: &'a str, path: &'a str, body: Bytes) -> BoxFuture<'a, Result<Bytes, Status>> {
         Box::pin(ask_kubelet(&self.0, node, Method::POST, path, body))
+    }
+
+    fn provide_images<'a>(
+        &'a self,
+        pods: &'a [ObjectRef],
+        source: &'a str,
+        target: &'a str,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move { skiff_images::Nodes::new(self.0.clone(), None).provide_for(pods, source, target).await })
     }
 }
 

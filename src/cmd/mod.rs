@@ -64,6 +64,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
         },
         Command::Snapshot(command) => runtime()?.block_on(skiff_recovery::run(command)),
         Command::Volume(command) => small_runtime()?.block_on(skiff_volume_commands::run(command)),
+        Command::Image(command) => small_runtime()?.block_on(skiff_image_commands::run(command)),
         Command::Restore(flags) => runtime()?.block_on(skiff_volume_commands::site::run(*flags)),
         Command::SecretsEncrypt(command) => runtime()?.block_on(secrets_encrypt::run(command)),
         Command::Certificate(command) => small_runtime()?.block_on(certificate::run(command)),

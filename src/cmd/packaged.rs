@@ -17,11 +17,13 @@ use skiff_ingress as ingress;
 use skiff_ingress::controller::{Certificates, LoadBalancer, Neighbours};
 use skiff_object::User;
 use skiff_object::view::gateway;
+use skiff_runtime::images::cluster::api::CLUSTER_IMAGE;
 use skiff_upgrade as upgrade;
 use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 
 /// Definitions, with the components that all have to be enabled for them.
-static DEFINITIONS: [(&[&Component], Definitions); 5] = [
+static DEFINITIONS: [(&[&Component], Definitions); 6] = [
+    (&[], Definitions { kinds: &[&CLUSTER_IMAGE], schemas: include_str!("../../manifests/definitions/images.yaml") }),
     (
         &[&UPGRADE_CONTROLLER],
         Definitions { kinds: &[&upgrade::PLAN], schemas: include_str!("../../manifests/definitions/upgrade.yaml") },

@@ -56,6 +56,9 @@ pub enum Command {
     /// List, back up, restore and move local volumes
     #[command(subcommand)]
     Volume(crate::volume::VolumeCommand),
+    /// Import, list and remove the images of the cluster
+    #[command(subcommand)]
+    Image(crate::images::ImageCommand),
     /// Bring a lost cluster back on this machine, with the data of its volumes
     Restore(Box<crate::site::SiteFlags>),
     #[command(flatten)]

@@ -17,7 +17,7 @@ use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, restored};
 
 const CONFIG_VARIABLE: &str = "SKIFF_CONFIG_FILE";
 /// The subcommands that take settings from the files. `check` reads them as the server or agent does.
-const COMMANDS: [&str; 14] = [
+const COMMANDS: [&str; 15] = [
     "status",
     "token",
     "ui",
@@ -28,6 +28,7 @@ const COMMANDS: [&str; 14] = [
     "member",
     "snapshot",
     "volume",
+    "image",
     "restore",
     "node",
     "alert",

@@ -205,6 +205,8 @@ fn listen(
 ) -> Result<()> {
     let Server { config, api, pki, client, clock, http, .. } = server;
     let mut other_routes = backups::routes(server, cluster.clone(), snapshots.clone());
+    let nodes = skiff_images::Nodes::new(api.clone(), config.run_node.then(|| config.node.name.clone()));
+    other_routes = other_routes.merge(skiff_images::registry::routes(api.clone(), nodes, client.clone()));
     if config.components.has(&DASHBOARD) {
         other_routes = other_routes.merge(dashboard::routes(api.clone()));
     }
