@@ -138,6 +138,7 @@ impl ControllerManager {
             if let Some(path) = &self.storage_path {
                 self.start_local_storage(scope, client.clone(), recorder.clone(), path.clone());
             }
+            self.start_images(scope, client.clone());
             self.packaged.start(scope, &self.cache, &client, &recorder);
         }
         if let Some(config) = &self.scheduler {
@@ -150,17 +151,28 @@ impl ControllerManager {
 
     fn start_controllers(&self, scope: &Scope, client: Client, recorder: EventRecorder) {
         let (cache, fixed) = (self.cache.clone(), self.settings.clone());
-        let (store, peers) = (self.api.store.clone(), self.peer_client.clone());
+        let (api, peers) = (self.api.clone(), self.peer_client.clone());
         let used = |shared: &Shared| shared.values.only(&[Area::Failover, Area::LoadBalancer]);
 
         restarting(scope, "controllers", self.shared.clone(), used, move |scope, shared| {
             let mut settings = fixed.clone();
-            settings.failover = shared.failover.then(|| follow_failover(scope, store.clone(), peers.clone()));
+            if shared.failover {
+                settings.failover = Some(follow_failover(scope, api.store.clone(), peers.clone()));
+                skiff_images::start_standby(scope, &skiff_images::Nodes::new(api.clone(), None), &cache);
+            }
             if let Some(load_balancer) = &mut settings.load_balancer {
                 load_balancer.pools.clone_from(&shared.load_balancer.servicelb_pool);
                 load_balancer.control_plane_vips.clone_from(&shared.load_balancer.control_plane_vip);
             }
             runtime::start(scope, &cache, &client, &recorder, settings, CONTROLLERS);
+        });
+    }
+
+    fn start_images(&self, scope: &Scope, client: Client) {
+        let (api, cache) = (self.api.clone(), self.cache.clone());
+        restarting(scope, "images", self.backups.backups.clone(), backups::Backups::values, move |scope, now| {
+            let nodes = skiff_images::Nodes::new(api.clone(), None);
+            skiff_images::start(scope, &nodes, &cache, &client, now.repositories.clone());
         });
     }
 

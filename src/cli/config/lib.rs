@@ -25,6 +25,7 @@ pub mod flags;
 mod given;
 pub mod help;
 pub mod host;
+pub mod image_command;
 pub mod images;
 mod k3s;
 mod kubelet;

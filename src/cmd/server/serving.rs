@@ -224,6 +224,8 @@ fn listen(
     let mut other_routes = backups::routes(server, cluster.clone()).merge(of_settings);
     other_routes = other_routes.merge(administrator::routes(cluster.clone(), site(server)));
     other_routes = other_routes.merge(super::snapshot_list::routes(cluster.clone(), server.backups.clone()));
+    let nodes = skiff_images::Nodes::new(api.clone(), config.run_node.then(|| config.node.name.clone()));
+    other_routes = other_routes.merge(skiff_images::registry::routes(api.clone(), nodes, client.clone()));
     if config.components.has(&DASHBOARD) {
         other_routes = other_routes.merge(dashboard::routes(api.clone()));
     }

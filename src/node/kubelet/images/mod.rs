@@ -19,13 +19,13 @@ use super::pods::plan::Waiting;
 use skiff_base::duration::show_secs as go_duration;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
-use skiff_object::{Status, Timestamp};
+use skiff_object::{Status, Timestamp, TreePath};
 use skiff_pod::sources;
 use skiff_pod::sources::PullSecret;
 use skiff_pod::spec::{Container, NodePod};
 use skiff_runtime::images::auth::Credential;
 use skiff_runtime::images::records::{Access, Known, SecretRef};
-use skiff_runtime::images::{auth, peers, progress, providers, pull, reference};
+use skiff_runtime::images::{auth, cluster, peers, progress, providers, pull, reference};
 use skiff_runtime::registries::ALIAS_DOMAIN;
 
 /// Shared by all workers of the node.
@@ -86,6 +86,21 @@ impl Images {
             return Err(self.failed(ctx, "InvalidImageName", message));
         }
 
+        // No registry has a say about a name of the cluster, whatever the pull policy is.
+        match Box::pin(cluster::current(&ctx.images, name, start_of(pod, request.container))).await {
+            Ok(None) => (),
+            Ok(Some(image)) => {
+                let message = format!("Container image {name:?} is an image of the cluster, and present on machine");
+                ctx.record_event(pod, request.container, false, "Pulled", message);
+                return Ok(image);
+            }
+            Err(refusal) => {
+                let message = format!("The cluster's image {name:?} has not reached this node yet: {refusal}");
+                ctx.record_event(pod, request.container, true, "Failed", message.clone());
+                return Err(self.failed(ctx, "ErrImagePull", message));
+            }
+        }
+
         let mut present = ctx.cri.image(name).await;
         if matches!(present, Ok(None)) {
             // An archive that is being imported may contain it.
@@ -110,7 +125,7 @@ impl Images {
             ctx.counts.add(&ENSURED_IMAGES, &[&policy.to_lowercase(), &present, pull_required]);
         };
         if let Some(image) = present.filter(|_| policy != "Always")
-            && self.is_accessible(ctx, pod, name, &image.id).await
+            && self.is_accessible(ctx, pod, name, &image).await
         {
             count("false");
             let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
@@ -129,8 +144,8 @@ impl Images {
     }
 
     /// Whether the pod may use a present image without pulling it.
-    async fn is_accessible(&self, ctx: &Context, pod: &NodePod, name: &str, id: &str) -> bool {
-        let (result, is_accessible) = match ctx.images.pull_records.known(name, id) {
+    async fn is_accessible(&self, ctx: &Context, pod: &NodePod, name: &str, image: &Image) -> bool {
+        let (result, is_accessible) = match ctx.images.pull_records.known(name, image) {
             // An interrupted pull from a rewriting mirror leaves an alias without a record.
             Ok(Known::Preloaded) if auth::split(name).0.ends_with(ALIAS_DOMAIN) => ("mustAuthenticate", false),
             Ok(Known::Preloaded) => ("credentialPolicyAllowed", true),
@@ -143,7 +158,7 @@ impl Images {
                     Some(holder) => {
                         if access.has_room() {
                             let noted =
-                                ctx.images.pull_records.add(name, id, Some(&Access::of(Some(holder))), ctx.now());
+                                ctx.images.pull_records.add(name, &image.id, &Access::of(Some(holder)), ctx.now());
                             warn_unless(noted);
                         }
                         ("credentialRecordFound", true)
@@ -186,12 +201,7 @@ impl Images {
         let began = ctx.clock.elapsed();
         let copied = if asks_peers { Box::pin(peers::fetch(&ctx.images, name)).await } else { None };
         let pulled = match copied {
-            Some(image) => {
-                if matches!(ctx.images.pull_records.known(name, &image.id), Ok(Known::Pulled(_))) {
-                    warn_unless(ctx.images.pull_records.add(name, &image.id, Some(&Access::of(None)), ctx.now()));
-                }
-                Ok(image)
-            }
+            Some(image) => Ok(image),
             None => tokio::select! {
                 pulled = self.try_credentials(ctx, pod, name, sandbox) => pulled,
                 why = Box::pin(progress::until_stalled(&ctx.images, turn)) => Err(why),
@@ -246,7 +256,7 @@ impl Images {
         let present = ctx.cri.image(name).await.ok().flatten();
         ctx.images
             .pull_records
-            .begin(name, present.as_ref().map(|image| image.id.as_str()))
+            .begin(name, present.as_ref())
             .map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
         let pulled = if pod.is_static || is_critical(pod) {
             // Eviction makes room for such a pod.
@@ -260,7 +270,7 @@ impl Images {
             }
             pulled?
         };
-        let access = pulled.as_ref().ok().map(|(image, access)| (image.id.as_str(), access));
+        let access = pulled.as_ref().ok().map(|(image, access)| (image, access));
         warn_unless(ctx.images.pull_records.end(name, access, ctx.now()));
         pulled.map(|(image, _)| image)
     }
@@ -314,6 +324,13 @@ impl Failures {
         self.waits.clear(key);
         self.last.remove(key);
     }
+}
+
+/// An image volume has no container.
+fn start_of(pod: &NodePod, container: Option<&str>) -> cluster::Start {
+    let mut statuses = pod.status.items("containerStatuses").iter().chain(pod.status.items("initContainerStatuses"));
+    let has_run = statuses.any(|it| Some(it.text("name")) == container && !it.text("containerID").is_empty());
+    if has_run { cluster::Start::Again } else { cluster::Start::First }
 }
 
 /// The secrets that could be read, and the names of the others. The image may be public, or another secret may do.
