@@ -139,7 +139,7 @@ extra_tests() {
 checks() {
   local targets=("$@") chosen
   [ "${targets[0]:-}" != -j ] || targets=("${targets[@]:2}")
-  chosen=${targets[*]:-pressure dashboard acme copies health homelab}
+  chosen=${targets[*]:-pressure dashboard acme copies health homelab site}
 
   must install_current_kubectl
   must install_moto
@@ -149,6 +149,7 @@ checks() {
   if [[ $chosen = *acme* ]]; then must install_packages "${acme_packages[@]}"; fi
   if [[ $chosen = *health* ]]; then must install_packages prometheus-alertmanager; fi
   if [[ $chosen = *copies* || $chosen = *backups* || $chosen = *faults* ]]; then must install_packages "${copies_packages[@]}"; fi
+  if [[ $chosen = *site* ]]; then must install_packages skopeo podman buildah; fi
   if [[ $chosen = *copies* ]]; then must install_from_conda helm kubernetes-helm; fi
   if [[ $chosen = *homelab* || $chosen = *guards* ]]; then must install_from_conda traefik 'traefik=3.6'; fi
   count_checks run_checks "$@"
