@@ -4,7 +4,7 @@
 . "$CHECKS/lib.sh"; . "$CHECKS/failover/site.bash"; . "$here/images.bash"; . "$here/settings.bash"
 command -v restic >/dev/null || broken "restic is not installed"
 machines 'server server server agent'; receiver 8080; mkdir $D/nas
-on 1 skiff kubeconfig --name shop --kubeconfig $D/kc1 >$D/laptop.yaml || broken "no kubeconfig"
+on 1 skiff kubeconfig --name shop --kubeconfig $D/kc1 >$D/laptop.yaml 2>/dev/null || broken "no kubeconfig"
 from_laptop() { LAB_KUBECONFIG=$D/laptop.yaml on 0 timeout $((200 * SLOWDOWN)) "$@"; }
 k() { from_laptop "${KUBECTL:-kubectl}" --cache-dir $D/cache --request-timeout 20s "$@"; }
 
@@ -46,6 +46,7 @@ is "the removal of the server" 0 "$(from_laptop skiff node remove n1 --yes >$D/r
 from_laptop skiff snapshot save >/dev/null || wrong "no snapshot"
 
 for i in 2 3 4; do pull_plug $i; done; rm -rf "${D:?}"/[1-4]; lab hosts $L 5; admin_host=5
+for i in 1 2 3 4; do cable $i down; done
 restore() { on 5 timeout $((200 * SLOWDOWN)) skiff restore --data-dir $D/5 --node-name n5 --config /dev/null "$@" >$D/restore 2>&1 || wrong "the restore fails: $(tail -n 1 $D/restore)"; }
 restore --step snapshot --token $TOKEN --volume-backups $D/nas
 lab start $L 5 server --write-kubeconfig $D/kc5
