@@ -198,27 +198,41 @@ struct ServingNames {
 impl ServingNames {
     async fn follow(mut self) -> Result<(), String> {
         let mut has_moved = self.ips.has_changed().unwrap_or(false);
+        // The certificate has those that were known at the start.
+        let mut certified = self.member.virtual_ips.clone();
+        let mut is_due = has_moved;
         loop {
-            let current = self.ips.borrow_and_update().clone();
             let virtual_ips = self.shared.borrow_and_update().load_balancer.control_plane_vip.clone();
-            let sans = identities::sans_with(&self.member, &virtual_ips);
-            let added = current.iter().map(ToString::to_string).filter(|ip| !sans.contains(ip));
-            self.pki.serving.set_sans(sans.iter().cloned().chain(added).collect());
-
-            let (pki, now) = (self.pki.clone(), Timestamp::from_nanos(self.clock.wall_nanos()).as_secs());
-            let renewed = Scope::blocking(move || pki.serving.renew_if_due(now)).await;
-            renewed.map_err(|error| format!("cannot issue a certificate for new addresses: {}", ErrorChain(&error)))?;
-            self.peers.advertise_names(sans);
-
-            let ip = self.families.iter().find_map(|family| current.iter().find(|ip| ip.is_ipv4() == family.is_ipv4()));
-            if let Some(ip) = ip.filter(|_| has_moved) {
-                self.peers.advertise(SocketAddr::new(*ip, self.port));
+            if is_due || virtual_ips != certified {
+                let moved_to = if has_moved { self.ips.borrow_and_update().clone() } else { Vec::new() };
+                self.certify(&virtual_ips, &moved_to).await?;
+                certified = virtual_ips;
             }
-            tokio::select! {
-                Ok(()) = self.ips.changed() => has_moved = true,
-                Ok(()) = self.shared.changed() => (),
+
+            is_due = tokio::select! {
+                Ok(()) = self.ips.changed() => true,
+                Ok(()) = self.shared.changed() => false,
                 else => std::future::pending().await,
-            }
+            };
+            has_moved |= is_due;
         }
+    }
+
+    /// `moved_to` has the machine's addresses, or is empty while they are those of the start.
+    async fn certify(&self, virtual_ips: &[IpAddr], moved_to: &[IpAddr]) -> Result<(), String> {
+        let sans = identities::sans_with(&self.member, virtual_ips);
+        let added = moved_to.iter().map(ToString::to_string).filter(|ip| !sans.contains(ip));
+        self.pki.serving.set_sans(sans.iter().cloned().chain(added).collect());
+
+        let (pki, now) = (self.pki.clone(), Timestamp::from_nanos(self.clock.wall_nanos()).as_secs());
+        let renewed = Scope::blocking(move || pki.serving.renew_if_due(now)).await;
+        renewed.map_err(|error| format!("cannot issue a certificate for new addresses: {}", ErrorChain(&error)))?;
+        self.peers.advertise_names(sans);
+
+        let of_family = |family: &IpAddr| moved_to.iter().find(|ip| ip.is_ipv4() == family.is_ipv4());
+        if let Some(ip) = self.families.iter().find_map(of_family) {
+            self.peers.advertise(SocketAddr::new(*ip, self.port));
+        }
+        Ok(())
     }
 }

@@ -107,7 +107,10 @@ async fn scheduled_snapshots_are_taken_and_pruned_locally_and_in_s3() {
     server.kill();
 
     let here = format!("--data-dir={}", server.data().display());
-    let local = names(&done(&["snapshot", "list", &here], &[]));
+    // The data directory knows the bucket too.
+    let mut local = names(&done(&["snapshot", "list", &here], &[]));
+    assert!(local.iter().any(|name| name.starts_with("tick-")), "{local:?}");
+    local.retain(|name| name.starts_with('/'));
     assert!((3..=4).contains(&local.len()) && local.iter().all(|name| name.ends_with(".snapshot.gz")), "{local:?}");
     let newest = listed().remove(0);
     let said = done(&["snapshot", "verify", &newest, &here], &flags);

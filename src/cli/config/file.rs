@@ -58,11 +58,11 @@ pub fn read(file: &Path, must_exist: bool) -> Result<Settings> {
     Ok(Files::read(&Cli::command(), file, must_exist)?.settings)
 }
 
-/// Reads one text, which has come from `path`. The result also has the unknown keys.
+/// Reads one text, which has come from `path`. What would be a warning at a start is an error.
 pub(crate) fn parse(path: &Path, text: &str) -> Result<Settings> {
     let mut files = Files::default();
     files.add(&flags_of(&Cli::command()), path, text).map_err(|problem| anyhow!("{}: {problem}", path.display()))?;
-    Ok(files.settings)
+    files.warnings.first().map_or(Ok(files.settings), |warning| Err(anyhow!("{warning}")))
 }
 
 fn flags_of(cli: &Command) -> Vec<&Arg> {

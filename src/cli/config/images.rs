@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow};
 use clap::Args;
 
 use crate::file::{Settings, read_limited};
-use crate::shared::Content;
+use crate::shared::{Content, Machine, Values};
 use skiff_runtime::images::auth;
 use skiff_runtime::images::context::ImageSettings;
 use skiff_runtime::registries::{self, Registries};
@@ -35,7 +35,15 @@ pub struct ImageFlags {
 
 impl ImageFlags {
     /// Decides which `registries.yaml` this machine has, if any, and names it in the flags and in `written`.
-    pub(crate) fn find_file(&mut self, runs_containerd: bool, written: &mut Settings, warnings: &mut Vec<String>) {
+    ///
+    /// A named file that is missing has not been removed from the settings, so it keeps the value that it had `before`.
+    pub(crate) fn find_file(
+        &mut self,
+        runs_containerd: bool,
+        before: Option<&Values>,
+        written: &mut Settings,
+        warnings: &mut Vec<String>,
+    ) {
         let is_named = written.remove(REGISTRIES_FLAG).is_some();
         let file = self.private_registry.take().unwrap_or_else(|| Content::File(REGISTRIES_FILE.into()));
         let Some(path) = file.path().filter(|_| runs_containerd) else { return };
@@ -45,6 +53,7 @@ impl ImageFlags {
             Err(ErrorKind::NotFound | ErrorKind::PermissionDenied) if !is_named => (),
             Err(ErrorKind::NotFound) if !self.disable_default_registry_endpoint => {
                 warnings.push(format!("ignoring --private-registry {}: it does not exist", path.display()));
+                written.extend(before.map(|before| (REGISTRIES_FLAG.into(), before.get(REGISTRIES_FLAG).to_vec())));
             }
             Ok(_) | Err(_) => {
                 written.insert(REGISTRIES_FLAG.into(), vec![path.to_string_lossy().into_owned()]);
@@ -53,23 +62,32 @@ impl ImageFlags {
         }
     }
 
-    pub(crate) fn read(&self, runs_containerd: bool, warnings: &mut Vec<String>) -> Result<ImageSettings> {
-        let file = self.private_registry.as_ref().filter(|_| runs_containerd);
-        let mut registries = file.map(|file| self.registries(file, warnings)).transpose()?.unwrap_or_default();
+    pub(crate) fn read(&self, machine: &Machine, warnings: &mut Vec<String>) -> Result<ImageSettings> {
+        let file = self.private_registry.as_ref().filter(|_| machine.runs_containerd);
+        let mut registries = file.map(|file| self.registries(file, machine, warnings)).transpose()?.unwrap_or_default();
         registries.mirrors_only = self.disable_default_registry_endpoint;
         let default_registry = self.system_default_registry.clone();
         Ok(ImageSettings { registries, default_registry, has_peers: self.embedded_registry })
     }
 
-    fn registries(&self, file: &Content, warnings: &mut Vec<String>) -> Result<Registries> {
-        let content = file.open().with_context(|| format!("cannot read {}", file.describe("--private-registry")))?;
+    fn registries(&self, file: &Content, machine: &Machine, warnings: &mut Vec<String>) -> Result<Registries> {
+        let mut content =
+            file.open().with_context(|| format!("cannot read {}", file.describe("--private-registry")))?;
         let place = file.path().map_or_else(|| REGISTRIES_FLAG.to_owned(), |path| path.display().to_string());
+
+        content.attached.retain(|path, _| !machine.own_tls_files.contains(path));
 
         let mut problems = Vec::new();
         let parsed = Registries::parse(&content.text, self.disable_default_registry_endpoint, &mut problems);
         warnings.extend(problems.iter().map(|problem| format!("{place}: {problem}")));
         Ok(parsed.map_err(|problem| anyhow!("{place}: {problem}"))?.with_copies(content.attached))
     }
+}
+
+/// Lists the certificates and keys that a machine with the values `own` has itself.
+pub(crate) fn own_tls_files(own: &Values) -> Vec<String> {
+    let contents = own.get(REGISTRIES_FLAG).iter().filter_map(|value| value.parse::<Content>().ok()?.open().ok());
+    contents.flat_map(|content| content.attached.into_keys()).filter(|path| Path::new(path).exists()).collect()
 }
 
 /// Reads the certificates and keys that the file of `flag` names, for the nodes that lack them.

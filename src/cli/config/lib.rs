@@ -353,10 +353,11 @@ fn server(mut flags: ServerFlags) -> Result<ServerConfig> {
     let secret_key_file = flags.shared.backup.s3.s3_secret_key_file.as_ref().and_then(shared::Content::path);
     secret_files.extend(named.into_iter().chain([secret_key_file]).flatten().map(Path::to_owned));
 
-    let machine = machine(&node, &data_dir, flags.snapshots.folder(&data_dir)?);
-    flags.shared_by_nodes.images.find_file(machine.runs_containerd, &mut written, &mut warnings);
-    let own_values = Values::capture(&written)?;
     let memory = Memory::read_or_warn(&data_dir.join("server"), &mut warnings);
+    let before = memory.as_ref().and_then(|memory| memory.given.as_ref());
+    flags.shared_by_nodes.images.find_file(node.runtime_endpoint.is_none(), before, &mut written, &mut warnings);
+    let own_values = Values::capture(&written)?;
+    let machine = machine(&node, &data_dir, flags.snapshots.folder(&data_dir)?, &own_values);
     let remembered = memory.as_ref().map(|memory| match flags.cluster.witness {
         true => memory.values.under(&own_values),
         false => memory.expected(&own_values),
@@ -435,9 +436,14 @@ fn server(mut flags: ServerFlags) -> Result<ServerConfig> {
     })
 }
 
-fn machine(node: &NodeConfig, data_dir: &Path, snapshot_folder: PathBuf) -> Machine {
-    let runs_containerd = node.runtime_endpoint.is_none();
-    Machine { name: node.name.clone(), data_dir: data_dir.to_owned(), snapshot_folder, runs_containerd }
+fn machine(node: &NodeConfig, data_dir: &Path, snapshot_folder: PathBuf, own: &Values) -> Machine {
+    Machine {
+        name: node.name.clone(),
+        data_dir: data_dir.to_owned(),
+        snapshot_folder,
+        runs_containerd: node.runtime_endpoint.is_none(),
+        own_tls_files: images::own_tls_files(own),
+    }
 }
 
 /// Only a server's own values stop its start. It reports those of the cluster that do not fit it.
@@ -515,9 +521,9 @@ fn agent(mut flags: AgentFlags) -> Result<AgentConfig> {
         token => token?,
     };
 
-    let machine = machine(&node, &data_dir, PathBuf::new());
-    flags.shared_by_nodes.images.find_file(machine.runs_containerd, &mut written, &mut warnings);
+    flags.shared_by_nodes.images.find_file(node.runtime_endpoint.is_none(), None, &mut written, &mut warnings);
     let own_values = Values::capture(&written)?;
+    let machine = machine(&node, &data_dir, PathBuf::new(), &own_values);
     let memory = Memory::read_or_warn(&data_dir.join("agent"), &mut warnings);
     let remembered = memory.as_ref().map(|memory| memory.values.under(&own_values));
     let own = SharedFlags::of_agent(flags.shared_by_nodes)?;

@@ -54,6 +54,7 @@ const SERVER_NAMES: &[&str] = &[
     "restored-from.json",
     "restored.yaml",
     "retired-tokens",
+    "settings.json",
     "snapshot-ledger",
     "snapshot-ledger.json",
     "snapshot-ledger.v2",
@@ -87,6 +88,7 @@ const AGENT_NAMES: &[&str] = &[
     "server-ca.former",
     "servers.json",
     "serving-kubelet.key",
+    "settings.json",
     "shim",
     "upgrade",
 ];

@@ -61,7 +61,9 @@ async fn fetch(kubeconfig: &Path) -> Result<Vec<Row>> {
 
 async fn send(kubeconfig: &Path, method: Method, body: Bytes) -> Result<Bytes> {
     skiff_admin::exchange(kubeconfig, method, PATH, body).await?.map_err(|status| match status.reason {
-        Reason::NotFound => anyhow!("the server has no settings of the cluster: upgrade it to skiff 0.6 or later"),
+        _ if status.code() == 404 => {
+            anyhow!("the server has no settings of the cluster: upgrade it to skiff 0.6 or later")
+        }
         Reason::Invalid | Reason::Conflict => anyhow!("{}; nothing was changed", status.message),
         _ => anyhow!("{}", status.message),
     })

@@ -90,6 +90,7 @@ async fn watch_hook(shared: &Arc<Shared>) {
 }
 
 async fn watch_directory(repositories: &Repositories, store: &Store) {
+    let mut members = store.members();
     let mut failures = 0;
     loop {
         let part = match (store.is_alone(), store.leads()) {
@@ -110,7 +111,10 @@ async fn watch_directory(repositories: &Repositories, store: &Store) {
         let failure = probed.err().map(|error| ErrorChain(&error).to_string());
         NO_DESTINATION.set("", failure.as_deref());
         failures = if failure.is_some() { failures + 1 } else { 0 };
-        sleep(if failures == 0 { INTERVAL } else { RETRY.delay(failures) }).await;
+        tokio::select! {
+            () = sleep(if failures == 0 { INTERVAL } else { RETRY.delay(failures) }) => (),
+            Ok(()) = members.changed() => (),
+        }
     }
 }
 

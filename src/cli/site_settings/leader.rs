@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{CHANGE_PATH, SettingsServer, duties};
+use super::{CHANGE_PATH, SettingsServer, duties, mistakes};
 use skiff_backup::repositories::Destination;
 use skiff_cluster::cluster::{Feature, failover_obstacle};
 use skiff_cluster::sealed_record::settings_key;
@@ -58,6 +58,7 @@ impl SettingsServer {
         let record = self.sealed.open(stored.clone()).await.map_err(|error| Status::internal(format!("{error:#}")))?;
 
         let next = self.after(&record, change);
+        self.refuse_during_backup(&record, &next, change)?;
         let warnings = self.check(&record, &next, change).await?;
         if next != record {
             self.sealed.replace(stored.as_ref(), &next).await?;
@@ -80,7 +81,7 @@ impl SettingsServer {
         }
 
         // Other nodes read `registries.yaml`, even if this one does not.
-        let machine = Machine { runs_containerd: true, ..self.machine.clone() };
+        let machine = Machine { runs_containerd: true, own_tls_files: Vec::new(), ..self.machine.clone() };
         let (mut known, mut warnings) = (Vec::new(), Vec::new());
         let before = Shared::read(record.values(), &machine, &mut known).ok();
         let after = Shared::read(next.values(), &machine, &mut warnings).and_then(Shared::checked);
@@ -105,14 +106,18 @@ impl SettingsServer {
         let unset = Values::default();
         let old = before.map_or(&unset, |before| &before.values);
         let changes = |is_meant: &dyn Fn(&str) -> bool| old.filtered(is_meant) != after.values.filtered(is_meant);
-        if changes(&|name| PLACE.contains(&name)) {
-            self.refuse_during_backup()?;
+        if let Some(why) = mistakes::find(after, &changes, &self.store.state(), self.now()) {
+            return Err(invalid(why));
         }
         if let Some(why) = duties::of_hook(after).filter(|_| changes(&|name| name == "acme-dns-hook")) {
             return Err(invalid(format!("on server {}, {why}", self.machine.name)));
         }
 
         let mut warnings = Vec::new();
+        if changes(&|name| name == "private-registry") {
+            let unread = after.images.registries.files_without_copy();
+            warnings.extend(unread.map(|path| format!("{path} could not be read, so every node has to have it")));
+        }
         if changes(&|name| name.starts_with("s3")) {
             warnings.extend(self.check_bucket(after).await?);
         }
@@ -127,7 +132,14 @@ impl SettingsServer {
     }
 
     /// The backup would have one half of its files at each destination.
-    fn refuse_during_backup(&self) -> Result<(), Status> {
+    pub(crate) fn refuse_during_backup(&self, record: &Record, next: &Record, change: &Change) -> Result<(), Status> {
+        let [old, new] = [record, next].map(|record| record.values().filtered(|name| PLACE.contains(&name)));
+        // A restored state may list a backup that has ended with the lost site.
+        let is_restored = matches!(change, Change::Start(start) if !start.restored.0.is_empty());
+        if old == new || old.get("volume-backups").is_empty() || is_restored {
+            return Ok(());
+        }
+
         let state = self.store.state();
         let all = KeyRange::resource(&VOLUME_BACKUP.resource());
         let is_running = |backup: &&ObjectRef| backup.tree().text("status.phase") == "Running";
@@ -172,7 +184,7 @@ fn log(record: &Record, next: &Record) {
     let (old, new) = (record.values(), next.values());
     for (name, entry) in next.entries.iter().filter(|(name, _)| old.get(name) != new.get(name)) {
         let value = Definition::named(name).map(|definition| definition.show(&entry.values)).unwrap_or_default();
-        tracing::info!(name, value, by = super::listing::origin(entry), "changed a setting of the cluster");
+        tracing::info!(name, value, by = super::listing::origin(name, next), "changed a setting of the cluster");
     }
 }
 

@@ -8,6 +8,7 @@ pub mod duties;
 mod follower;
 mod leader;
 mod listing;
+mod mistakes;
 mod restarting;
 mod routes;
 mod server;

@@ -33,6 +33,12 @@ static REFUSED: Fault = Fault::error(
     "Compare them with `skiff config`, correct one side, and restart this server.",
 );
 
+static WAITING: Fault = Fault::warning(
+    "SettingsWait",
+    "the changes in this server's flags and files have no effect yet",
+    "They take effect within 30 s of the backup's end.",
+);
+
 static OVERRIDDEN: Fault = Fault::warning(
     "SettingOverridden",
     "the cluster has another value than this server's flags or files, which have no effect",
@@ -141,7 +147,11 @@ impl SettingsServer {
 
     pub(crate) fn after(&self, record: &Record, change: &Change) -> Record {
         let members = Vec::from_iter(self.peers.directory().all().into_iter().map(|member| member.name));
-        record.after(change, &members, Timestamp::from_nanos(self.clock.wall_nanos()))
+        record.after(change, &members, self.now())
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::from_nanos(self.clock.wall_nanos())
     }
 
     /// Applies the settings of the local state, and returns what this server should remember.
@@ -179,8 +189,12 @@ impl SettingsServer {
     fn apply(&self, own: &mut Own) -> Result<()> {
         let memory = &mut own.memory;
         let stored = memory.record.1.clone();
-        let expected = (own.announcement == Announcement::Pending).then(|| self.after(&stored, &self.start_of(memory)));
-        let is_valid = |record: &Record| Shared::read(record.values(), &self.machine, &mut Vec::new()).is_ok();
+        let change = self.start_of(memory);
+        let expected = (own.announcement == Announcement::Pending).then(|| self.after(&stored, &change));
+        let is_valid = |next: &Record| {
+            self.refuse_during_backup(&stored, next, &change).is_ok()
+                && Shared::read(next.values(), &self.machine, &mut Vec::new()).is_ok()
+        };
         let record = expected.filter(is_valid).unwrap_or(stored);
 
         if memory.is_upgraded {
@@ -270,6 +284,7 @@ impl SettingsServer {
                     outcome = Announcement::Refused;
                     break;
                 }
+                Err(status) if status.is(Reason::Conflict) => WAITING.raise("", &status.message),
                 Err(status) => tracing::debug!(%status, "cannot give this server's settings to the cluster yet"),
             }
             if let Ok(Err(_)) = timeout(RETRY.delay(failures), roles.changed()).await {
@@ -277,6 +292,7 @@ impl SettingsServer {
             }
         }
 
+        WAITING.clear("");
         let mut own = self.own.lock().await;
         own.announcement = outcome;
         self.refresh_locked(&mut own).await;

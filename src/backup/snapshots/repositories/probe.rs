@@ -31,6 +31,8 @@ impl Repositories {
         directory.check_writable().await?;
         match part {
             Part::OnlyServer => Ok(()),
+            // The Secret of the key tells the next leader that the directory is not new.
+            Part::Leader if self.known_key().is_none() => self.checked_key().await.map(drop),
             Part::Leader => self.prepare_directory().await,
             Part::Follower => directory.check().await,
         }

@@ -75,6 +75,8 @@ pub struct Machine {
     pub snapshot_folder: PathBuf,
     /// `registries.yaml` applies only to a containerd that skiff starts.
     pub runs_containerd: bool,
+    /// Its own `registries.yaml` names these files. Another program may renew them, so they outrank the cluster's copies.
+    pub own_tls_files: Vec<String>,
 }
 
 /// The settings of the cluster, as one machine uses them.
@@ -145,7 +147,7 @@ impl Shared {
             volume_backups: server.volume_backups.read(&server.backup)?,
             backup: snapshots::backup(server.backup, machine)?,
             certificates: server.acme.read()?.map(Arc::new),
-            images: node.images.read(machine.runs_containerd, warnings)?,
+            images: node.images.read(machine, warnings)?,
             log_destination: node.log_forward.read()?,
         })
     }

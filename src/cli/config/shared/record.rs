@@ -18,6 +18,8 @@ pub const PLACE: [&str; 5] = ["volume-backups", "s3", "s3-endpoint", "s3-bucket"
 #[serde(default)]
 pub struct Record {
     pub entries: BTreeMap<String, Entry>,
+    /// Maps each server and the name of each setting in its flags, variables and files to the value's fingerprint.
+    files: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -36,8 +38,8 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Origin {
-    /// These servers have the value in their flags, variables or files.
-    Servers(BTreeSet<String>),
+    /// The value has come from a server's flags, variables or files.
+    Files,
     /// This user has run `skiff config`.
     User(String),
     /// `skiff restore` has taken the value from its flags. The snapshot had `replaced`, or nothing if that is empty.
@@ -82,12 +84,20 @@ impl Record {
                 }
             }
             Change::Start(start) => {
+                next.note_files(start, members);
                 next.restore(&start.restored, now);
                 let taken = next.take(start, now);
-                next.release(start, &taken, members, now);
+                next.release(start, &taken, now);
             }
         }
         next
+    }
+
+    /// Lists the servers whose flags, variables or files have the present value of `name`.
+    pub fn holders(&self, name: &str) -> Vec<&str> {
+        let wanted = fingerprint(&self.stored(name));
+        let holders = self.files.iter().filter(|(_, given)| given.get(name) == Some(&wanted));
+        holders.map(|(server, _)| server.as_str()).collect()
     }
 
     /// Names the values in `given` that the cluster does not use.
@@ -131,6 +141,14 @@ impl Record {
         self.entries.insert(name.to_owned(), Entry { values: values.to_vec(), origin, time, serial, former });
     }
 
+    fn note_files(&mut self, start: &Start, members: &[String]) {
+        self.files.retain(|server, _| *server != start.server && members.contains(server));
+        if !start.given.0.is_empty() {
+            let given = start.given.0.iter().map(|(name, values)| (name.clone(), fingerprint(values)));
+            self.files.insert(start.server.clone(), given.collect());
+        }
+    }
+
     fn restore(&mut self, restored: &Values, now: Timestamp) {
         for (name, values) in &restored.0 {
             if !self.uses(name, values) {
@@ -145,15 +163,13 @@ impl Record {
         let found = self.clone();
         let mut taken = BTreeSet::new();
         for (name, values) in &start.given.0 {
-            let entry = self.entries.get_mut(name).filter(|entry| entry.values == *values);
-            match entry.map(|entry| &mut entry.origin) {
-                Some(Origin::Servers(servers)) => drop(servers.insert(start.server.clone())),
-                Some(Origin::User(_)) => (),
-                Some(Origin::Restore { .. }) | None if found.yields(name, start) => {
-                    self.put(name, values, Origin::Servers([start.server.clone()].into()), now);
-                    taken.insert(group(name));
-                }
-                Some(Origin::Restore { .. }) | None => (),
+            if self.stored(name) != values && found.yields(name, start) {
+                self.put(name, values, Origin::Files, now);
+                taken.insert(group(name));
+            } else if let Some(entry) = self.entries.get_mut(name).filter(|entry| entry.values == *values)
+                && let Origin::Restore { .. } = entry.origin
+            {
+                entry.origin = Origin::Files;
             }
         }
         taken
@@ -166,9 +182,12 @@ impl Record {
         let is_former = entry.is_some_and(|entry| entry.former.contains(&fingerprint(&given)));
         let is_decided = |entry: &Entry| !entry.values.is_empty() || matches!(entry.origin, Origin::User(_));
 
+        let is_of_restore = |entry: &Entry| matches!(entry.origin, Origin::Restore { .. });
+        let names_other_place = self.overrides(&start.given).iter().any(|name| PLACE.contains(&name.as_str()));
+
         match start.before.as_ref().map(|before| before.get(name)) {
-            // The flags of a restore only say where a copy was.
-            _ if entry.is_some_and(|entry| matches!(entry.origin, Origin::Restore { .. })) => true,
+            // The flags of a restore may only say where a copy was. For the same place, they have the newer credentials.
+            _ if names_other_place && self.in_group(group(name)).any(is_of_restore) => true,
             // An edit that other servers got long ago may arrive here after a later change.
             Some(before) if before != given => {
                 let has_moved_on =
@@ -180,17 +199,13 @@ impl Record {
     }
 
     /// Resets what the last server has removed. With an edit in the same group, one server is enough.
-    fn release(&mut self, start: &Start, taken: &BTreeSet<&str>, members: &[String], now: Timestamp) {
-        let mut reset = Vec::new();
-        for (name, entry) in self.entries.iter_mut().filter(|(name, _)| start.given.get(name).is_empty()) {
-            let Origin::Servers(servers) = &mut entry.origin else { continue };
-            let was_given = servers.remove(&start.server) && start.before.iter().any(|it| it.get(name) == entry.values);
-            if was_given && (taken.contains(group(name)) || !members.iter().any(|member| servers.contains(member))) {
-                reset.push(name.clone());
+    fn release(&mut self, start: &Start, taken: &BTreeSet<&str>, now: Timestamp) {
+        let before = start.before.iter().flat_map(|before| &before.0);
+        for (name, values) in before.filter(|(name, _)| start.given.get(name).is_empty()) {
+            let was_used = self.entries.get(name).is_some_and(|it| it.origin == Origin::Files && it.values == *values);
+            if was_used && (taken.contains(group(name)) || self.holders(name).is_empty()) {
+                self.put(name, &[], Origin::Files, now);
             }
-        }
-        for name in reset {
-            self.put(&name, &[], Origin::Servers(BTreeSet::new()), now);
         }
     }
 }

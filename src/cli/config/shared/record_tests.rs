@@ -81,19 +81,21 @@ fn a_setting_is_reset_when_the_last_server_has_removed_it() {
     check("n1 x=a; n2 x=a; lose n1; n2", "");
     check("n1 x=a; n2; lose n1; n2", "x=a");
     check("n1 x=a; set x=a; n1", "x=a");
+    check("n1 x=a; n2 x=a; n1 x=b; n1 x=a; n1", "x=a");
 }
 
 #[test]
 fn a_group_is_never_made_of_two_files() {
     check("n1 s3-bucket=a; n2 s3-bucket=b s3-folder=f x=a", "s3-bucket=a x=a");
+    check("n1 volume-backups=/nas; n2 s3-bucket=b", "volume-backups=/nas");
     check("n1 s3-bucket=a s3-folder=f; n2 s3-bucket=a s3-folder=f; n1 s3-bucket=b", "s3-bucket=b");
 }
 
 #[test]
 fn a_restored_site_has_its_settings_and_a_file_wins_over_the_flags_of_the_restore() {
-    check("n1 x=nas y=a; restore x=usb; n1", "x=usb y=a");
-    check("n1 x=nas; restore x=usb; n1 x=nas", "x=nas");
-    check("n1 x=nas; restore x=nas; n2 x=nas; n2", "");
+    check("n1 s3-bucket=a y=a; restore s3-bucket=copy; n1", "s3-bucket=copy y=a");
+    check("n1 s3-bucket=a s3-key=a; restore s3-bucket=copy s3-key=c; n1 s3-bucket=a s3-key=a", "s3-bucket=a s3-key=a");
+    check("n1 s3-bucket=a s3-key=old; restore s3-key=new; n1 s3-bucket=a s3-key=old", "s3-bucket=a s3-key=new");
 }
 
 #[test]

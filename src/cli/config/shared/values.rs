@@ -15,7 +15,7 @@ use super::{NodeSharedFlags, SharedFlags};
 use crate::commands::Cli;
 use crate::file::Settings;
 use crate::merge::{alternative, boolean, find_flag};
-use crate::{acme, alerts, failures, given, images, load_balancer, snapshots, volume_backups};
+use crate::{acme, alerts, failures, given, images, k3s, load_balancer, snapshots, volume_backups};
 use skiff_base::hex::hex;
 
 /// Settings with one of these prefixes describe one service together. Values from two sources could send the secret of
@@ -72,6 +72,8 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn group(name: &str) -> &str {
+    // With a bucket, snapshots no longer go to the directory of volume backups.
+    let name = if name == "volume-backups" { "s3" } else { name };
     GROUPS.into_iter().find(|prefix| name.starts_with(prefix)).unwrap_or(name)
 }
 
@@ -104,7 +106,8 @@ impl Definition {
 
     /// As [`Definition::named`], for a name that somebody has typed.
     pub fn find(name: &str) -> Result<&'static Self> {
-        if let Some(definition) = Self::named(name) {
+        let renamed = k3s::Flag::named(name).and_then(|of_k3s| of_k3s.renamed());
+        if let Some(definition) = Self::named(name).or_else(|| Self::named(renamed?)) {
             return Ok(definition);
         }
         if Cli::command().find_subcommand("server").is_some_and(|server| find_flag(server, name).is_some()) {

@@ -230,7 +230,7 @@ fn the_bootstrap_policy_matches_upstream() {
     let count = |resource: &str| objects.iter().filter(|(key, _)| key.resource() == resource).count();
     assert_eq!(
         [count(CLUSTER_ROLES), count(ROLES), count(CLUSTER_ROLE_BINDINGS), count(ROLE_BINDINGS)],
-        [75, 7, 56, 7]
+        [76, 7, 56, 7]
     );
     let find =
         |resource: &str, name: &str| objects.iter().find(|(key, _)| *key == Key::of(resource, "", name)).unwrap();

@@ -10,6 +10,7 @@ use crate::probes::http::Request;
 use crate::probes::run::http_request;
 use skiff_pod::spec::container::Handler;
 use skiff_pod::spec::{Container, NodePod};
+use skiff_runtime::containerd::sessions;
 
 const USER_AGENT: &str = concat!("kube-lifecycle/1.", skiff_base::kubernetes_minor!());
 const EXIT_POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ pub async fn run(
     let place = || format!("for Container {:?} in Pod {:?}", container.name, pod.display());
     if let Some(exec) = &hook.exec {
         let command = exec.command.join(" ");
-        return match ctx.cri.exec_sync(container_id, &exec.command, limit).await {
+        return match sessions::during(ctx.cri.exec_sync(container_id, &exec.command, limit)).await {
             Ok(done) if done.exit_code == 0 => Ok(()),
             Ok(done) => {
                 let output = [done.stdout, done.stderr].concat();

@@ -20,6 +20,7 @@ use super::forward;
 use super::websocket::{self, Wanted};
 use skiff_base::service::Scope;
 use skiff_runtime::containerd::exec::Command;
+use skiff_runtime::containerd::sessions;
 use skiff_transport::http1;
 use skiff_transport::resolver;
 use skiff_transport::websocket as handshake;
@@ -72,7 +73,7 @@ pub fn exec_with_input(
     let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
     // It outlives the client's connection and credential, to collect the command.
     #[expect(clippy::disallowed_methods, reason = "one command")]
-    scope.spawn("exec", super::exec::serve(far, command, wanted));
+    scope.spawn("exec", sessions::during(super::exec::serve(far, command, wanted)));
 
     if let Some(protocol) = chosen(request.headers(), &websocket::PROTOCOLS) {
         return translate(scope, credential, request, protocol, near, wanted);
@@ -179,7 +180,7 @@ fn spawn(
     stream: impl Future<Output = ()> + Send + 'static,
 ) {
     #[expect(clippy::disallowed_methods, reason = "one stream")]
-    scope.spawn(name, async move { credential.limit(stream).await });
+    scope.spawn(name, async move { sessions::during(credential.limit(stream)).await });
 }
 
 /// Negotiates the WebSocket subprotocol.

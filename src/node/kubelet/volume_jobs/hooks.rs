@@ -23,6 +23,7 @@ use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::backup_hooks::{Hook, UNTRUSTED};
 use skiff_pod::spec::NodePod;
+use skiff_runtime::containerd::sessions;
 
 /// In the kubelet's directory.
 const RECORD: &str = "post-backup-hooks";
@@ -110,7 +111,8 @@ impl Command {
         let Some(running) = running else { return Err(HookError::NotRunning { hook }) };
 
         let seconds = self.timeout_seconds;
-        match ctx.cri.exec_sync(&running.id, &self.arguments, Duration::from_secs(seconds)).await.map_err(log) {
+        let command = ctx.cri.exec_sync(&running.id, &self.arguments, Duration::from_secs(seconds));
+        match sessions::during(command).await.map_err(log) {
             Ok(done) if done.exit_code == 0 => Ok(()),
             Ok(done) => Err(HookError::Exit { hook, code: done.exit_code }),
             Err(()) => Err(HookError::Unfinished { hook, seconds }),

@@ -19,6 +19,7 @@ pub mod oci;
 pub mod pause;
 pub mod runtimes;
 pub mod selinux;
+pub mod sessions;
 pub mod shim;
 pub mod store;
 mod toml_text;
@@ -33,12 +34,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::Child;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::config::Machine;
@@ -46,7 +49,7 @@ use self::default_runtime::DefaultRuntime;
 use self::environment::Environment;
 use self::shim::ShimChoice;
 use crate::cgroup_driver::CgroupDriver;
-use crate::images::context::ImageSources;
+use crate::images::context::{ImageSettings, ImageSources};
 use crate::registries::Registries;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{FileError, is_disk_full, write_atomic};
@@ -63,6 +66,12 @@ static REGISTRIES_OUTDATED: Fault = Fault::warning(
     "RegistriesNotApplied",
     "the disk was full, so the changes of registries.yaml have no effect",
     "Make room, and restart skiff.",
+);
+
+static CREDENTIALS_WAIT: Fault = Fault::warning(
+    "RegistryCredentialsWait",
+    "new credentials of registries wait for the end of an exec, an attach, a port-forward or a hook on this node",
+    "End those sessions, or restart skiff there.",
 );
 
 /// A containerd that exits sooner has failed to start.
@@ -161,8 +170,30 @@ async fn follow_registries(config: &Config, unsettled: DropGuard) -> Result<(), 
         let current = settings.borrow_and_update().clone();
         tokio::select! {
             ended = run(config, &current.registries, unsettled.take()) => return ended,
-            Ok(()) = settings.changed() => (),
+            () = until_applicable(&mut settings, &current.registries, &config.paths) => (),
         }
+    }
+}
+
+/// Returns when the settings have changed, and no session would suffer from applying them.
+async fn until_applicable(settings: &mut watch::Receiver<Arc<ImageSettings>>, used: &Registries, paths: &Paths) {
+    let _raised = CREDENTIALS_WAIT.clear_on_drop();
+    let mut is_waiting = false;
+    loop {
+        tokio::select! {
+            Ok(()) = settings.changed() => (),
+            () = sessions::until_none(), if is_waiting => return,
+            else => std::future::pending().await,
+        }
+
+        let wanted = settings.borrow_and_update().clone();
+        if wanted.registries.credentials() == used.credentials() {
+            return;
+        }
+        // The mirrors need not wait. `run` writes them again, and reports a failure.
+        let _ = wanted.registries.write_hosts(&paths.registries);
+        CREDENTIALS_WAIT.raise("", "");
+        is_waiting = true;
     }
 }
 

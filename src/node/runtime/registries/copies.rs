@@ -19,20 +19,22 @@ impl Registries {
         all.flat_map(|tls| [&*tls.ca_file, &tls.cert_file, &tls.key_file]).filter(|path| !path.is_empty())
     }
 
+    /// Lists those of them that each node has to have itself.
+    pub fn files_without_copy(&self) -> impl Iterator<Item = &str> {
+        self.tls_files().filter(|path| !self.copies.contains_key(*path))
+    }
+
     pub fn with_copies(self, copies: BTreeMap<String, String>) -> Self {
         Self { copies, ..self }
     }
 
     /// Writes the copies that this node needs below `dir`, and returns the settings that name them.
-    ///
-    /// A node's own file comes first, because another program may renew it.
     pub(super) fn write_copies(&self, dir: &Path) -> Result<Self, FileError> {
         let folder = dir.join(FOLDER);
         let mut located = self.clone();
         let all = located.configs.values_mut().filter_map(|config| config.tls.as_mut());
         for path in all.flat_map(|tls| [&mut tls.ca_file, &mut tls.cert_file, &mut tls.key_file]) {
-            let is_here = path.starts_with('/') && Path::new(path).exists();
-            let Some(text) = self.copies.get(path).filter(|_| !is_here) else { continue };
+            let Some(text) = self.copies.get(path) else { continue };
 
             let copy = folder.join(hex(&Sha256::digest(text)));
             if !copy.exists() {

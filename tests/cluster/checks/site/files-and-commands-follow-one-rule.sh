@@ -20,12 +20,17 @@ reports "an edit that does not fit, and a local setting" Setting ':SettingsDiffe
 is "the local setting" '.*n1 differs from n2 in --event-ttl,.*' "$(problems | grep SettingsDiffer)"
 restart_with 2; config reset acme-email acme-directory acme-dns-hook >/dev/null; reports "the problems after the cure" Setting ''
 
+echo "mirrors: {a.test: {endpoint: ['http://198.18.0.254']}}" >$D/r.yaml; restart_with 2 "private-registry: $D/r.yaml"
+rm $D/r.yaml; restart_with 2 "private-registry: $D/r.yaml"; sleep 3
+is "a named file that is missing at a start" '.*configuration of n2.' "$(setting private-registry)"
+
 # The third server has an empty directory in the place of the share.
 [ "$(leader)" != 3 ] || restart_with 3
 mkdir $D/nas; lab stop $L 3
 unshare --mount sh -c "mount -t tmpfs none $D/nas; lab start $L 3"; within 60 '[ $(members | grep -cE "voter|leader") = 3 ] && ready n3' || broken
 config set volume-backups=$D/nas >/dev/null || broken
 reports "a server without the share" BackupDestination server/n3:BackupDestinationUnusable
+is "the mark for the next leader" yes "$(works k -n kube-system get secret skiff-volume-backup-key)"
 is "what it has written to its own disk" '' "$(nsenter -t "$(pid 3)" -m ls $D/nas)"
 nsenter -t "$(pid 3)" -m umount $D/nas; reports "the share is back" BackupDestination ''
 tally

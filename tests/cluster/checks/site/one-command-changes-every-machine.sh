@@ -10,8 +10,8 @@ background 0 python3 $CHECKS/registry.py $D/busybox.tar
 
 is "a default" '5 \(default\)' "$(setting snapshot-retention)"
 for wrong in snapshot-retention=0 volume-backups=$D/missing volume-backups=s3 alert-url=nonsense control-plane-vip=10.43.0.9 acme-domains=example.com \
-  snapshot-schedule-cron=daily s3=true node-ip=198.18.0.9 typo=1 private-registry=$D/audit.log; do
-  is "the status after $wrong" 1 "$(config set $wrong >/dev/null; echo $?)"
+  snapshot-schedule-cron=daily "snapshot-schedule-cron=0 0 31 2 *" control-plane-vip=198.18.0.4 s3=true node-ip=198.18.0.9 typo=1 private-registry=$D/audit.log; do
+  is "the status after $wrong" 1 "$(config set "$wrong" >/dev/null; echo $?)"
 done
 is "what these have changed" '' "$(config -o json | jq -r '.[] | select(.origin != "default") | .name')"
 tenant shop
@@ -62,10 +62,15 @@ is "the audit" '.*system:admin.*failover=true.*' "$(jq -c 'select(.responseStatu
 reports "the problems" 'Setting|Destination|Unfit|Backup[sK]' ''
 
 laptop 198.18.0.1
+k exec till -- sh -c "echo begun; until [ -e /tmp/end ]; do sleep 1; done; echo ended; exit 3" >$D/exec 2>/dev/null & session=$!
+within 30 grep begun $D/exec || broken "no exec"
 config reset failover control-plane-vip log-forward-url log-forward-header private-registry alert-url alert-heartbeat-url >/dev/null || broken "no reset"
 is "a reset setting" 'false \(default, reset by system:admin\)' "$(setting failover)"
 is "the virtual IP is given up" yes "$(works '! on 0 curl -sk -m 1 https://198.18.0.50:6443')"
 is "the lease is given up" yes "$(works '[[ "$(lease 4)" != Held* ]]')"
+reports "new credentials during an exec" RegistryCredentials node/n4:RegistryCredentialsWait
+k exec till -- touch /tmp/end; wait $session; status=$?
+is "that exec" '3 begun ended' "$status $(xargs <$D/exec)"
 is "the agent and the witness forget their secrets" yes "$(works "! grep -r -e hush -e password $D/4/agent/settings.json $D/4/agent/etc $D/3/server/settings.json")"
 is "restarts of containers" '0 0 0' "$(field pods '.items[*].status.containerStatuses[0].restartCount')"
 is "the processes of skiff" "$pids" "$(for i in 1 2 3 4; do alive $i && pid $i; done)"
