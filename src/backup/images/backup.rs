@@ -26,12 +26,13 @@ static NOT_BACKED_UP: Fault = Fault::warning(
 pub async fn run(nodes: &Nodes, cache: &Cache, client: &Client, destination: &Arc<Repositories>) {
     let _reported = NOT_BACKED_UP.clear_on_drop();
     let mut changes = cache.subscribe(&[&CLUSTER_IMAGE]);
+    let mut known = None;
     let mut failures = 0;
     loop {
         let pause = if failures == 0 { SWEEP_PERIOD } else { RETRY.delay(failures) };
         let _ = tokio::time::timeout(pause, changes.next()).await;
 
-        let failure = synchronize(nodes, client, destination).await.err();
+        let failure = synchronize(nodes, client, destination, &mut known).await.err();
         if let Some(error) = &failure {
             tracing::warn!(error, "cannot back up the images of the cluster");
         }
@@ -40,16 +41,28 @@ pub async fn run(nodes: &Nodes, cache: &Cache, client: &Client, destination: &Ar
     }
 }
 
-async fn synchronize(nodes: &Nodes, client: &Client, destination: &Arc<Repositories>) -> Result<(), String> {
+/// `known` has the names and digests of the images after the last success.
+async fn synchronize(
+    nodes: &Nodes,
+    client: &Client,
+    destination: &Arc<Repositories>,
+    known: &mut Option<Vec<String>>,
+) -> Result<(), String> {
     // Blobs are erased by this list, so it does not come from the cache.
     let list = client.list(&CLUSTER_IMAGE, "", Options::default()).await.map_err(|status| status.message)?;
     let images: Vec<Image> = list.items.iter().filter_map(Image::read).collect();
     // Other tasks report a destination that does not work.
     if images.is_empty() && !destination.has_image_blobs().await.unwrap_or(false) {
+        *known = Some(Vec::new());
         return Ok(());
     }
 
     let mut saved = destination.image_blobs().await.map_err(describe)?;
+    let builds = Vec::from_iter(images.iter().map(|image| format!("{}@{}", image.name, image.digest)));
+    let lacks_blobs =
+        images.iter().flat_map(|image| &image.blobs).any(|blob| !saved.has(blob.digest.as_str(), blob.size));
+    let is_new = lacks_blobs || known.as_ref().is_some_and(|known| builds.iter().any(|build| !known.contains(build)));
+
     let mut result = Ok(());
     for image in &images {
         for blob in &image.blobs {
@@ -60,6 +73,14 @@ async fn synchronize(nodes: &Nodes, client: &Client, destination: &Arc<Repositor
                 break;
             }
         }
+    }
+
+    // A restore finds an image only through a snapshot, which must not come before the blobs.
+    if result.is_ok() {
+        if is_new {
+            destination.ask_for_snapshot();
+        }
+        *known = Some(builds);
     }
 
     // An object that this release cannot read may refer to any blob.

@@ -21,8 +21,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 static NOT_DELIVERED: Fault = Fault::warning(
     "ClusterImageMissing",
-    "a node lacks an image of the cluster, so pods with that image cannot start there",
-    "Make room on the node. If the image is lost, import it again. See `skiff image list`.",
+    "a node lacks an image of the cluster, so new pods there cannot run its present build",
+    "Make room on the node, or upgrade its skiff. If the image is lost, import it again. See `skiff image list`.",
 )
 .after_secs(60);
 

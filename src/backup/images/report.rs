@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use skiff_object::view::Pod;
 use skiff_object::{ObjectRef, TreePath};
-use skiff_runtime::images::cluster::api::{Presence, Refusal};
+use skiff_runtime::images::cluster::api::{Image, Presence, Refusal};
 use skiff_runtime::images::reference::{self, Reference};
 
 /// Returns a list of [`Placement`]s. No repository begins with an underscore.
@@ -46,6 +46,12 @@ pub(crate) fn users(pods: &[ObjectRef]) -> BTreeMap<String, Vec<User>> {
         }
     }
     users
+}
+
+/// Lists the pods that use the image by its name, or by the digest of its present build.
+pub(crate) fn users_of(users: &BTreeMap<String, Vec<User>>, image: &Image) -> Vec<User> {
+    let by_digest = Reference::parse(&format!("{}@{}", image.name, image.digest)).to_string();
+    [&image.name, &by_digest].into_iter().filter_map(|name| users.get(name)).flatten().cloned().collect()
 }
 
 /// The full names of the images that a pod needs to start.

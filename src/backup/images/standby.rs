@@ -28,8 +28,15 @@ static NOT_PREPARED: Fault = Fault::warning(
 )
 .after_secs(300);
 
-/// Maps the full name of an image to a node that runs it.
-type Sources = BTreeMap<String, String>;
+/// Maps the full name of an image to where it runs.
+type Sources = BTreeMap<String, Source>;
+
+#[derive(Clone, Default, PartialEq)]
+struct Source {
+    node: String,
+    /// The builds and the pull secrets of its pods. When these change, a copy may be outdated.
+    uses: BTreeSet<String>,
+}
 
 pub async fn run(nodes: &Nodes, cache: &Cache) {
     let _reported = NOT_PREPARED.clear_on_drop();
@@ -69,15 +76,28 @@ fn plan(snap: &Snapshot) -> Vec<(ObjectView<Node>, Sources)> {
         let mut names = image_names(pod.object());
         // Every node gets these anyway.
         names.retain(|name| snap.object(&CLUSTER_IMAGE.key("", &object_name(name))).is_none());
+        let uses = uses_of(pod.object());
         let own = architectures.get(pod.spec.node_name.as_str());
         let places = plan
             .iter_mut()
             .filter(|(node, _)| mobility::could_move_to(pod, node) && architectures.get(node.name()) == own);
         for (_, sources) in places.take(PLACES_MAX) {
-            sources.extend(names.iter().map(|name| (name.clone(), pod.spec.node_name.clone())));
+            for name in &names {
+                let source = sources.entry(name.clone()).or_default();
+                source.node.clone_from(&pod.spec.node_name);
+                source.uses.extend(uses.iter().cloned());
+            }
         }
     }
     plan
+}
+
+fn uses_of(pod: &ObjectRef) -> Vec<String> {
+    let tree = pod.tree();
+    let statuses = tree.items("status.initContainerStatuses").iter().chain(tree.items("status.containerStatuses"));
+    let secrets = tree.items("spec.imagePullSecrets").iter();
+    let secrets = secrets.map(|secret| format!("{}/{}", pod.key().namespace(), secret.text("name")));
+    statuses.map(|status| status.text("imageID").to_owned()).chain(secrets).collect()
 }
 
 async fn prepare(nodes: &Nodes, node: &str, sources: &Sources) -> Result<(), Refusal> {
@@ -88,9 +108,7 @@ async fn prepare(nodes: &Nodes, node: &str, sources: &Sources) -> Result<(), Ref
 
     let mut result = Ok(());
     for (name, source) in sources {
-        if lacking.contains(name)
-            && let Err(refusal) = nodes.provide(name, source, node).await
-        {
+        if let Err(refusal) = nodes.provide(name, &source.node, node, &lacking).await {
             result = Err(Refusal::failed(format!("{name}: {refusal}")));
         }
     }
@@ -104,13 +122,13 @@ impl Nodes {
     /// Fails with `ServiceUnavailable` if `target` cannot be reached, and with `Conflict` if it cannot get an image.
     pub async fn provide_for(&self, pods: &[ObjectRef], source: &str, target: &str) -> Result<(), Status> {
         let names: BTreeSet<String> = pods.iter().flat_map(image_names).collect();
-        let lacking: Vec<String> = match self.ask(target, &Request::Lacking(Vec::from_iter(names))).await {
+        let lacking: Vec<String> = match self.ask(target, &Request::Lacking(Vec::from_iter(names.clone()))).await {
             Err(Refusal::Unsupported) => return Ok(()),
             answer => answer.map_err(|refusal| Status::new(Reason::ServiceUnavailable, refusal.to_string()))?,
         };
 
-        for name in lacking {
-            self.provide(&name, source, target).await.map_err(|refusal| {
+        for name in names {
+            self.provide(&name, source, target, &lacking).await.map_err(|refusal| {
                 let is_outage = matches!(refusal, Refusal::Unreachable(_));
                 let reason = if is_outage { Reason::ServiceUnavailable } else { Reason::Conflict };
                 Status::new(reason, format!("it lacks the image {name}: {refusal}"))
@@ -120,8 +138,12 @@ impl Nodes {
     }
 
     /// A copy needs neither an uplink nor credentials. It fails if the source has dropped the packed layers.
-    async fn provide(&self, name: &str, source: &str, target: &str) -> Result<(), Refusal> {
+    ///
+    /// An image that is not among the `lacking` ones is brought up to date if that is possible.
+    async fn provide(&self, name: &str, source: &str, target: &str, lacking: &[String]) -> Result<(), Refusal> {
+        let is_present = !lacking.iter().any(|other| other == name);
         let why = match self.copy(name, source, target).await {
+            Err(refusal) if is_present && !matches!(refusal, Refusal::NoRoom(_)) => return Ok(()),
             Err(Refusal::Failed(why) | Refusal::Damaged(why)) => why,
             copied => return copied,
         };

@@ -59,12 +59,26 @@ impl Repositories {
         let Some(snapshots) = self.snapshots.get().and_then(Weak::upgrade) else { return Ok(None) };
         snapshots.record_incarnation().await
     }
+
+    /// Asks for a snapshot, because the destination has new data that only a snapshot leads to.
+    pub fn ask_for_snapshot(&self) {
+        if let Some(snapshots) = self.snapshots.get().and_then(Weak::upgrade) {
+            snapshots.note(|journal| journal.owes_volume_change = true);
+            snapshots.owed.notify_one();
+        }
+    }
 }
 
 impl Backup {
     /// The snapshots at the destination with changes that this cluster does not have, the newest first.
     pub fn diverged(&self) -> Vec<String> {
         self.diverged.lock().clone()
+    }
+
+    /// Returns `None` unless the destination answers, and has no snapshot with changes that this cluster lacks.
+    pub(crate) async fn survey_unless_diverged(&self) -> Option<Survey> {
+        let look = self.look(&mut *self.ledger().await).await?;
+        (look.is_level && self.diverged.lock().is_empty()).then_some(look.survey)
     }
 
     async fn record_incarnation(&self) -> Result<Option<String>, BackupError> {

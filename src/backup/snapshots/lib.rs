@@ -146,6 +146,8 @@ pub struct Backup {
     failure: Mutex<Option<String>>,
     /// Asks the schedule for a snapshot ahead of its time.
     wanted: tokio::sync::Notify,
+    /// Asks for a snapshot like those that follow a change of the volumes.
+    owed: tokio::sync::Notify,
 }
 
 impl Backup {
@@ -175,6 +177,7 @@ impl Backup {
             headers: Default::default(),
             diverged: Mutex::default(),
             wanted: tokio::sync::Notify::new(),
+            owed: tokio::sync::Notify::new(),
         }))
     }
 

@@ -24,7 +24,7 @@ const JOIN_POLL: Duration = Duration::from_secs(1);
 static NEVER_DUE: Fault = Fault::warning(
     "SnapshotsNotScheduled",
     "`--snapshot-schedule-cron` never matches, so no snapshots are saved",
-    "Correct the schedule, and restart skiff.",
+    "Correct the schedule with `skiff config set`.",
 );
 
 impl FromStr for SnapshotSchedule {

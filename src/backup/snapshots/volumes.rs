@@ -1,4 +1,4 @@
-//! A snapshot soon after a volume with backups has appeared or moved.
+//! A snapshot soon after a volume with backups has appeared or moved, or an image has been saved.
 //!
 //! `skiff restore` brings back the claims of a snapshot, where that snapshot has them. With scheduled snapshots alone, a
 //! new claim would have backups for hours that no snapshot leads to.
@@ -45,8 +45,8 @@ impl Backup {
     async fn watch_volumes(&self) {
         let volumes = KeyRange::resource(&PERSISTENT_VOLUME.resource());
         // A start saves only what is owed, or a restored server would at once hide the snapshot that it came from.
-        let is_owed = self.journal.lock().owes_volume_change;
-        let mut saved = if is_owed { BTreeSet::new() } else { places(self.store.state().range(&volumes)) };
+        let mut is_owed = self.journal.lock().owes_volume_change;
+        let mut saved = places(self.store.state().range(&volumes));
         let mut failures = 0_u32;
 
         loop {
@@ -54,13 +54,16 @@ impl Backup {
                 let state = self.store.state();
                 (places(state.range(&volumes)), state.revision())
             };
-            if current.is_subset(&saved) || self.store.is_outside() {
-                let is_closed = match self.store.watch(volumes.clone(), revision) {
-                    Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
-                    Err(error) => error == WatchError::Closed,
+            if (current.is_subset(&saved) && !is_owed) || self.store.is_outside() {
+                let is_closed = async {
+                    match self.store.watch(volumes.clone(), revision) {
+                        Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
+                        Err(error) => error == WatchError::Closed,
+                    }
                 };
-                if is_closed {
-                    return std::future::pending().await;
+                tokio::select! {
+                    is_closed = is_closed => if is_closed { return std::future::pending().await },
+                    () = self.owed.notified() => is_owed = true,
                 }
                 tokio::time::sleep(GATHERING).await;
                 continue;
@@ -71,7 +74,7 @@ impl Backup {
             match taken {
                 Ok(()) => {
                     self.note(|journal| journal.owes_volume_change = false);
-                    saved = current;
+                    (saved, is_owed) = (current, false);
                     failures = 0;
                 }
                 Err(error) => {

@@ -10,12 +10,14 @@ use skiff_config::shared::Values;
 
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
+type Start<S, T> = Box<dyn FnMut(&Scope, &Arc<S>) -> T + Send + Sync>;
+
 struct Component<S, T> {
     scope: Scope,
     name: &'static str,
     source: watch::Receiver<Arc<S>>,
     values_of: fn(&S) -> Values,
-    start: Box<dyn Fn(&Scope, &Arc<S>) -> T + Send + Sync>,
+    start: Start<S, T>,
     /// The running tasks, and the values with which they were started.
     running: (OwnedScope, Values),
     result: watch::Sender<T>,
@@ -29,7 +31,7 @@ pub fn restarting<S: Send + Sync + 'static, T: Send + Sync + 'static>(
     name: &'static str,
     mut source: watch::Receiver<Arc<S>>,
     values_of: fn(&S) -> Values,
-    start: impl Fn(&Scope, &Arc<S>) -> T + Send + Sync + 'static,
+    mut start: impl FnMut(&Scope, &Arc<S>) -> T + Send + Sync + 'static,
 ) -> watch::Receiver<T> {
     let first = source.borrow_and_update().clone();
     let tasks = scope.owned_child(name);

@@ -22,6 +22,7 @@ use skiff_base::service::Scope;
 use skiff_client::Client;
 use skiff_cluster::cluster::{ClusterServer, SealedWithToken, parse_body};
 use skiff_cluster::join::tokens::JoinTokens;
+use skiff_config::shared::record::PLACE;
 use skiff_config::shared::{Area, Shared, Values};
 use skiff_object::{Reason, Status};
 use skiff_recovery::ServerKeys;
@@ -112,12 +113,18 @@ impl SealedWithToken for Current {
 
 impl Setup {
     pub fn start(self, scope: &Scope, settings: skiff_site_settings::Current) -> Current {
+        let mut place = place_of(&settings.borrow());
         let backups = restarting(scope, "backups", settings.clone(), of_backups, move |scope, shared| {
             let started = self.start_with(scope, shared);
             let failure = started.as_ref().err().map(|error| format!("{error:#}"));
             NOT_STARTED.set("", failure.as_deref());
 
             let (repositories, snapshots) = started.unwrap_or_default();
+            // Without a snapshot, a new destination would restore nothing until the next scheduled one.
+            let is_moved = std::mem::replace(&mut place, place_of(shared)) != place;
+            if let Some(snapshots) = snapshots.as_ref().filter(|_| is_moved) {
+                snapshots.take_soon();
+            }
             Arc::new(Backups { shared: shared.clone(), repositories, snapshots, scope: scope.clone() })
         });
         Current { backups, settings }
@@ -166,6 +173,10 @@ impl Setup {
         }
         Ok(backup)
     }
+}
+
+fn place_of(shared: &Shared) -> Values {
+    shared.values.filtered(|name| PLACE.contains(&name))
 }
 
 fn of_backups(shared: &Shared) -> Values {

@@ -180,14 +180,14 @@ impl Registry {
         let asked = if images.is_empty() { Vec::new() } else { self.nodes.ready() };
         let answers = self.nodes.ask_all::<Vec<Presence>>(asked, &Request::Inspect(images.clone())).await;
 
-        let mut users = self.users();
+        let users = self.users();
         let mut placements = Vec::new();
         for (at, image) in images.iter().enumerate() {
             let nodes = answers.iter().map(|(node, answer)| {
                 let presence = answer.as_ref().map(|all| all.get(at).copied().unwrap_or(Presence::Missing));
                 (node.clone(), presence.map_err(Refusal::clone))
             });
-            placements.push(self.placement(image, nodes.collect(), users.remove(&image.name).unwrap_or_default()));
+            placements.push(self.placement(image, nodes.collect(), report::users_of(&users, image)));
         }
         Ok(placements)
     }
@@ -198,7 +198,8 @@ impl Registry {
             return Err(Error::not_found("MANIFEST_UNKNOWN", "no image of the cluster has this digest"));
         }
         let users = self.users();
-        if !is_forced && let Some((name, pods)) = records.iter().find_map(|it| users.get_key_value(&it.image.name)) {
+        let mut uses = records.iter().map(|it| (&it.image.name, report::users_of(&users, &it.image)));
+        if !is_forced && let Some((name, pods)) = uses.find(|(_, pods)| !pods.is_empty()) {
             let pods = shortened(pods.iter().map(|user| &user.pod), NAMES_MAX);
             let why = format!("{name} is used by {pods}: delete these pods first, or use `skiff image remove --force`");
             return Err(Error::new(StatusCode::CONFLICT, "DENIED", why));

@@ -133,13 +133,15 @@ impl ImageBlobs {
     pub async fn keep_only(self, used: &[&str], revision: Revision) -> Result<(), Error> {
         let used: HashSet<String> =
             used.iter().flat_map(|digest| self.keys.iter().map(|key| Cipher::of(key, digest).id)).collect();
-        let snapshots = self.repositories.snapshots.get().and_then(Weak::upgrade);
-        let survey = match snapshots {
-            Some(snapshots) if self.files.keys().any(|name| name.contains(UNUSED)) => snapshots.survey(None).await,
-            Some(_) | None => None,
-        };
+        let has_unused = self.files.keys().any(|name| name.split_once('-').is_some_and(|(id, _)| !used.contains(id)));
+        let mut earliest = None;
+        if let Some(snapshots) = self.repositories.snapshots.get().and_then(Weak::upgrade).filter(|_| has_unused) {
+            // A copy of this cluster may use those blobs, and its revisions say nothing about this cluster's.
+            let Some(survey) = snapshots.survey_unless_diverged().await else { return Ok(()) };
+            earliest = survey.earliest_revision();
+        }
 
-        let Sweep { marks, obsolete } = sweep(self.files.keys(), &used, survey.and_then(|it| it.earliest_revision()));
+        let Sweep { marks, obsolete } = sweep(self.files.keys(), &used, earliest);
         for id in marks {
             self.put(&format!("{id}-{UNUSED}{revision}"), Bytes::new()).await?;
         }

@@ -254,7 +254,8 @@ impl Images {
         }
 
         let present = ctx.cri.image(name).await.ok().flatten();
-        ctx.images
+        let _running = ctx
+            .images
             .pull_records
             .begin(name, present.as_ref())
             .map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
@@ -300,6 +301,11 @@ impl Images {
         let wait = failures.waits.waiting(key, *failed_at, ctx.now())?;
         let message = format!("Back-off pulling image {name:?}: ErrImagePull: {message}");
         Some(NoImage { waiting: Waiting::new("ImagePullBackOff", message), retry_at: wait.until })
+    }
+
+    /// Whether a pull for this pod has failed, and none has succeeded since.
+    pub(crate) fn has_failed_for(&self, uid: &str) -> bool {
+        self.failures.lock().last.keys().any(|key| key.split_once('_').is_some_and(|(pod, _)| pod == uid))
     }
 
     /// Removes the back-off of a deleted pod.

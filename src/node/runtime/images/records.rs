@@ -4,8 +4,9 @@
 //! other names were preloaded, and all pods may use them. An intent is written before each pull, so that interrupted pulls do
 //! not look like preloaded images. Names are compared in their full spelling.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 
 use k8s_cri::v1::Image;
 use parking_lot::Mutex;
@@ -124,26 +125,45 @@ pub struct PullRecords {
     dir: PathBuf,
     /// Locked during read-modify-write of records.
     writing: Mutex<()>,
+    /// The pulls of each name that are running. They share one intent, which only the last of them may remove.
+    running: Mutex<HashMap<String, Weak<()>>>,
+}
+
+/// A pull counts as running until this is dropped.
+pub struct RunningPull {
+    _counted: Arc<()>,
 }
 
 impl PullRecords {
     pub fn new(kubelet_dir: &Path) -> Self {
-        Self { dir: kubelet_dir.join("image_manager"), writing: Mutex::default() }
+        Self { dir: kubelet_dir.join("image_manager"), writing: Mutex::default(), running: Mutex::default() }
     }
 
     /// Writes the intent to pull `name`, while the image `present` has that name. A preloaded image stays open to all pods,
     /// also if the pull hangs or is interrupted: an offline node could never pull it again.
-    pub fn begin(&self, name: &str, present: Option<&Image>) -> Result<(), FileError> {
+    pub fn begin(&self, name: &str, present: Option<&Image>) -> Result<RunningPull, FileError> {
+        let mut running = self.running.lock();
+        running.retain(|_, pulls| pulls.strong_count() > 0);
+        let counted = running.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        running.insert(name.to_owned(), Arc::downgrade(&counted));
+
         let preloaded = present.filter(|image| matches!(self.known(name, image), Ok(Known::Preloaded)));
         let kind = TypeMeta::of("ImagePullIntent");
         let intent = Intent { kind, image: name.into(), preloaded_image_ref: preloaded.map(|image| image.id.clone()) };
-        self.write(&self.pulling(), name, &intent)
+        self.write(&self.pulling(), name, &intent)?;
+        Ok(RunningPull { _counted: counted })
     }
 
-    /// Replaces the intent with a record, if the pull succeeded.
+    /// Replaces the intent with a record, if the pull succeeded. The caller still holds its [`RunningPull`].
     pub fn end(&self, name: &str, pulled: Option<(&Image, &Access)>, now: Timestamp) -> Result<(), FileError> {
         if let Some((image, access)) = pulled {
             self.add_pull(name, image, access, now)?;
+        }
+
+        // Without the intent, the image of a pull that is still running would look preloaded, and so open to all pods.
+        let running = self.running.lock();
+        if running.get(name).is_some_and(|pulls| pulls.strong_count() > 1) {
+            return Ok(());
         }
         fs::remove_if_exists(&file_of(&self.pulling(), name))
     }

@@ -4,24 +4,7 @@
 . "$CHECKS/lib.sh"; . "$CHECKS/failover/site.bash"; . "$here/images.bash"
 lab hosts $L 3; R=198.18.0.254:5000
 mkdir $D/layout; build x private | tar -x -C $D/layout
-cat >$D/registry.py <<'PYTHON'
-"""Serves one image to the user a with the password b."""
-import http.server, json, sys
-target = json.load(open(sys.argv[1] + "/index.json"))["manifests"][0]
-class Registry(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        last = self.path.split("?")[0].split("/")[-1]
-        digest = last if ":" in last else target["digest"]
-        is_allowed = self.headers["Authorization"] == "Basic YTpi"
-        data = open(sys.argv[1] + "/blobs/sha256/" + digest[7:], "rb").read() if is_allowed else b""
-        self.send_response(200 if is_allowed else 401)
-        for header in ("Content-Type", target["mediaType"]), ("Content-Length", len(data)), ("Docker-Content-Digest", digest): self.send_header(*header)
-        self.send_header("WWW-Authenticate", 'Basic realm="x"'); self.end_headers()
-        if self.command == "GET": self.wfile.write(data)
-    do_HEAD = do_GET
-http.server.ThreadingHTTPServer(("198.18.0.254", 5000), Registry).serve_forever()
-PYTHON
-background 0 python3 $D/registry.py $D/layout
+background 0 python3 $here/private_registry.py $D/layout 0
 echo "mirrors: {'$R': {endpoint: ['http://$R']}}" >$D/r.yaml
 build folder:1 folder >$D/1/agent/images/folder.tar
 machines 'server server server' --failover --private-registry $D/r.yaml; laptop $D/kc1
@@ -35,9 +18,18 @@ for pair in imported=app:dev folder=folder:1 private=$R/private:1; do
     template: {metadata: {labels: {app: ${pair%=*}}}, spec: {$SECRET, containers: [{name: c, image: '${pair#*=}', command: [sleep, 1d]}]}}}}"
 done
 within 90 '[ "$(places imported) $(places folder) $(places private)" = "n1 n1 n1" ]' || broken "the pods do not start"
+k uncordon n2 n3 >/dev/null; within 60 'has_image 2 folder:1 && has_image 3 folder:1 && has_image 2 private:1 && has_image 3 private:1'; k cordon n2 n3 >/dev/null
+
+# The pods change after their images were copied: one gets a new build, and one another secret.
+build folder:1 rebuilt >$D/new.tar; mv $D/new.tar $D/1/agent/images/folder.tar
+within 60 '[ "$(sees folder:1 1)" = rebuilt ]' || broken "the archive is not imported"
+k create secret docker-registry second --docker-server $R --docker-username c --docker-password d >/dev/null
+k patch deployment private --type json -p '[{"op": "replace", "path": "/spec/template/spec/imagePullSecrets/0/name", "value": "second"}]' >/dev/null
+k rollout restart deployment/folder >/dev/null; k rollout status deployment --timeout 120s >/dev/null || broken "no rollout"
 on 0 nft 'add table inet down; add chain inet down in { type filter hook input priority 0; }; add rule inet down in tcp dport 5000 reject with tcp reset' || broken
 k uncordon n2 n3 >/dev/null
 is "the images on the other nodes" yes "$(works 'has_image 2 folder:1 && has_image 3 folder:1 && has_image 2 private:1 && has_image 3 private:1')"
+is "the new build there" yes "$(works '[ "$(sees folder:1 2 Never) $(sees folder:1 3 Never)" = "rebuilt rebuilt" ]')"
 is "a pod without the secret" ErrImageNeverPull "$(SEES_SECS=4 sees $R/private:1 2 Never)"
 is "a pod with the secret" private "$(sees $R/private:1 2 Never "$SECRET")"
 layer=$(jq -r '.layers[-1].digest' $D/layout/blobs/sha256/$(jq -r '.manifests[0].digest[7:]' $D/layout/index.json))

@@ -3,7 +3,7 @@
 # build of its snapshot. A build is erased there once no snapshot refers to it. BUCKET=1 uses a bucket.
 . "$CHECKS/lib.sh"; . "$CHECKS/backups/backups.bash"; . "$here/images.bash"
 [ -z "${BUCKET:-}" ] || bucket
-site 1; laptop
+site 1 --disable-snapshots; laptop
 files() { find $STORE/volumes/*/_images -type f -name "${1:-*}" 2>/dev/null | wc -l; }
 saved() { if [ -n "${BUCKET:-}" ]; then sleep 10; else await "$1 files of images" "[ \$(files '*-[0-9]') = $1 ]"; fi; }
 

@@ -1,4 +1,5 @@
 # Sourced after lib.sh and failover/site.bash. Host 0 stands for a laptop, which has only a kubeconfig.
+# shellcheck disable=SC2154 # site.bash sets admin_host.
 
 laptop() { sed "s|https://127.0.0.1:|https://${1:-198.18.0.1}:|" $D/kc1 >$D/laptop.yaml; }   # laptop [ADDRESS]
 config() { LAB_KUBECONFIG=$D/laptop.yaml on 0 skiff config "$@" 2>&1; }

@@ -235,6 +235,10 @@ impl Pods {
                     keys.iter().for_each(|key| self.source_changed(key));
                     continue;
                 }
+                () = skiff_runtime::images::cluster::ARRIVED.notified() => {
+                    self.retry_images();
+                    continue;
+                }
                 _ = reread.tick(), if misses_sources => {
                     self.reread_sources();
                     continue;
@@ -493,6 +497,13 @@ impl Pods {
             if !worker.wanted.secrets.is_empty() || !worker.wanted.config_maps.is_empty() {
                 worker.handle.signals.source_changed();
             }
+        }
+    }
+
+    /// A pod that could not pull an image need not wait out its back-off once the cluster has that image.
+    fn retry_images(&self) {
+        for (_, worker) in self.lock().iter().filter(|(uid, _)| self.images.has_failed_for(uid)) {
+            worker.handle.signals.source_changed();
         }
     }
 

@@ -22,7 +22,7 @@ const LEASE_DIGITS: usize = 48;
 /// An import that is repeated within this time need not send its complete blobs again.
 const STAGE_TIME: Duration = Duration::from_secs(24 * 3600);
 /// The label of a blob with [`Visibility::Shared`].
-const SHARED_LABEL: &str = "skiff.io/shared";
+pub(super) const SHARED_LABEL: &str = "skiff.io/shared";
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// The free space is checked again after so many bytes.
 const ROOM_CHECK_BYTES: u64 = 4 << 20;
@@ -145,11 +145,14 @@ pub async fn find(ctx: &Context, digests: &[Digest]) -> Result<Vec<Blob>, Refusa
 }
 
 pub(super) async fn share(store: &Store, digest: &Digest) -> Result<(), Refusal> {
-    let info = store.info(digest.as_str()).await?;
-    if !info.is_some_and(|info| info.labels.contains_key(SHARED_LABEL)) {
+    if !has_label(store, digest.as_str(), SHARED_LABEL).await? {
         store.label(digest.as_str(), [(SHARED_LABEL.to_owned(), "true".to_owned())].into()).await?;
     }
     Ok(())
+}
+
+pub(super) async fn has_label(store: &Store, digest: &str, label: &str) -> Result<bool, Refusal> {
+    Ok(store.info(digest).await?.is_some_and(|info| info.labels.contains_key(label)))
 }
 
 /// Keeps a blob, which need not exist yet, for [`STAGE_TIME`].

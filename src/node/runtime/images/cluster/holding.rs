@@ -5,14 +5,17 @@
 
 use std::collections::BTreeSet;
 
+use k8s_cri::v1::ImageSpec;
+
 use super::api::{Digest, Image, Presence, Refusal, Upload, Visibility};
 use super::blobs;
 use crate::containerd::store::{ImageError, Store};
 use crate::images::context::Context;
-use crate::images::folder::IMPORTED;
+use crate::images::folder::{IMPORTED, pinned};
 use crate::images::reference::Reference;
 use crate::images::unpacking::Unpacking;
 use crate::images::{naming, peers};
+use skiff_object::StringMap;
 
 const LEASE_PREFIX: &str = "skiff-image-";
 const LEASE_DIGITS: usize = 48;
@@ -90,6 +93,41 @@ pub(super) async fn release_except(ctx: &Context, name: &str, kept: Option<&str>
     Ok(())
 }
 
+/// Fails unless layers of this size fit. Garbage collection would erase earlier builds only on a much fuller disk.
+pub(super) async fn make_room(ctx: &Context, bytes: u64) -> Result<(), Refusal> {
+    if blobs::check_room(ctx, bytes).is_err() {
+        erase_earlier_builds(ctx, &Vec::from_iter(held_names(ctx).await?)).await?;
+    }
+    blobs::check_room(ctx, bytes)
+}
+
+/// Erases the builds that have lost one of these `names` to a later build, unless a container or an archive has them.
+pub(super) async fn erase_earlier_builds(ctx: &Context, names: &[String]) -> Result<(), Refusal> {
+    let store = Store::new(ctx.cri.channel());
+    let containers = ctx.cri.containers(&StringMap::new()).await.map_err(Refusal::failed)?;
+    let mut kept = pinned(ctx);
+    kept.extend(containers.into_iter().flat_map(|container| [container.image_id, container.image_ref]));
+
+    for image in ctx.cri.images().await.map_err(Refusal::failed)? {
+        let is_kept =
+            !image.repo_tags.is_empty() || image.repo_digests.iter().chain([&image.id]).any(|it| kept.contains(it));
+        let mut is_earlier_build = !is_kept && !image.repo_digests.is_empty();
+        for build in image.repo_digests.iter().map(|name| Reference::parse(name)) {
+            is_earlier_build = is_earlier_build
+                && names.iter().any(|name| build.shares_repository(name))
+                && blobs::has_label(&store, build.digest().unwrap_or_default(), blobs::SHARED_LABEL).await?;
+        }
+        if is_earlier_build {
+            tracing::info!(image = image.repo_digests[0], "removing an earlier build of an image of the cluster");
+            ctx.cri
+                .remove_image(ImageSpec { image: image.id, ..ImageSpec::default() })
+                .await
+                .map_err(Refusal::failed)?;
+        }
+    }
+    Ok(())
+}
+
 /// Stages all blobs of the image. Shared blobs that are missing come from other nodes.
 pub(super) async fn gather(ctx: &Context, image: &Image, visibility: Visibility) -> Result<(), Refusal> {
     let store = Store::new(ctx.cri.channel());
@@ -101,7 +139,7 @@ pub(super) async fn gather(ctx: &Context, image: &Image, visibility: Visibility)
             missing.push(blob.clone());
         }
     }
-    blobs::check_room(ctx, missing.iter().fold(0, |sum, blob| sum.saturating_add(blob.size)))?;
+    make_room(ctx, missing.iter().fold(0, |sum, blob| sum.saturating_add(blob.size))).await?;
 
     for (at, blob) in missing.iter().enumerate() {
         if visibility == Visibility::Private || !fetch(ctx, &blob.digest).await? {

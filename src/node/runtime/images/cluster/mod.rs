@@ -20,7 +20,7 @@ use skiff_base::locks::Locks;
 use skiff_client::Cache;
 
 pub use holding::held_names;
-pub use records::{Start, current, follow, watch};
+pub use records::{ARRIVED, Start, current, follow, watch};
 
 #[derive(Default)]
 pub struct State {
@@ -36,7 +36,7 @@ pub async fn answer(ctx: &Context, request: Request) -> Result<Value, Refusal> {
     ctx.snapshotter.as_ref().ok_or(Refusal::Unsupported)?;
     match request {
         Request::Find(digests) => to_value(blobs::find(ctx, &digests).await?),
-        Request::CheckRoom { bytes } => to_value(blobs::check_room(ctx, bytes)?),
+        Request::CheckRoom { bytes } => to_value(holding::make_room(ctx, bytes).await?),
         Request::Cancel(upload) => {
             blobs::cancel(ctx, &upload).await;
             Ok(Value::Null)

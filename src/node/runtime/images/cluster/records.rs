@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_cri::v1::ImageSpec;
+use tokio::sync::Notify;
 
 use super::api::{CLUSTER_IMAGE, Image, Refusal, object_name};
 use super::holding;
 use crate::containerd::store::Store;
 use crate::images::context::Context;
-use crate::images::folder::IMPORTED;
+use crate::images::folder::{IMPORTED, pinned};
 use crate::images::naming::unrecorded;
 use crate::images::reference::Reference;
 use skiff_base::backoff::Backoff;
@@ -23,6 +24,9 @@ use skiff_object::Revision;
 /// After this time, the node goes by the last object that it has seen.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
+
+/// Tells the kubelet that the node has followed a change of the ClusterImages.
+pub static ARRIVED: Notify = Notify::const_new();
 
 /// Tells whether a container has run before in its pod.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,6 +59,8 @@ pub async fn follow(ctx: &Context) {
                 // The leader reports a lasting failure, after it has tried to help.
                 tracing::debug!(image = name, %refusal, "cannot store an image of the cluster yet");
                 due.insert(name);
+            } else {
+                ARRIVED.notify_one();
             }
         }
 
@@ -68,7 +74,7 @@ pub async fn follow(ctx: &Context) {
     }
 }
 
-/// Returns the build from which a container with this image must start, or `None` if the cluster has none for this node.
+/// Returns the build from which a container with this image must start, or `None` if that is no image of the cluster.
 pub async fn current(ctx: &Context, image: &str, start: Start) -> Result<Option<k8s_cri::v1::Image>, Refusal> {
     let Some(cache) = ctx.cluster.records.get() else { return Ok(None) };
     let name = Reference::parse(image).to_string();
@@ -78,7 +84,12 @@ pub async fn current(ctx: &Context, image: &str, start: Start) -> Result<Option<
     }
 
     // A node that has just come back may learn of a pod before it learns of the new build.
-    let Some(wanted) = read(ctx, &name).await.ok().flatten().filter(Image::is_native) else { return Ok(None) };
+    let Some(wanted) = read(ctx, &name).await.ok().flatten() else { return Ok(None) };
+    if !wanted.is_native() {
+        // Otherwise the node would run an earlier build, or whatever a public registry has under this name.
+        let why = format!("it is built only for {}", wanted.architectures.join(", "));
+        return if start == Start::First { Err(Refusal::Failed(why)) } else { Ok(None) };
+    }
     let usable = match start {
         Start::First => holding::named(ctx, &wanted).await?,
         Start::Again => ctx.cri.image(&name).await.map_err(Refusal::failed)?,
@@ -110,7 +121,10 @@ pub(super) async fn remove(ctx: &Context, image: &Image) -> Result<(), Refusal> 
         return Ok(());
     }
     holding::release_except(ctx, &image.name, None).await?;
-    let Some(present) = holding::named(ctx, image).await? else { return Ok(()) };
+    holding::erase_earlier_builds(ctx, std::slice::from_ref(&image.name)).await?;
+    // An archive in the node's image directory may have the same image.
+    let is_pinned = pinned(ctx).contains(&image.name);
+    let Some(present) = holding::named(ctx, image).await?.filter(|_| !is_pinned) else { return Ok(()) };
 
     let name = Reference::parse(&image.name);
     let has_other_names = present.repo_tags.iter().any(|tag| *tag != image.name)

@@ -8,12 +8,15 @@ use super::api::{Blob, Digest, Image, PodImage, Refusal, Visibility};
 use super::{blobs, holding};
 use crate::containerd::store::Store;
 use crate::images::context::Context;
-use crate::images::folder::IMPORTED;
+use crate::images::folder::{IMPORTED, pinned};
 use crate::images::naming::{self, unrecorded};
 use crate::images::progress::until_stalled;
 use crate::images::pull::pull_giving_way;
-use crate::images::records::Known;
+use crate::images::records::{Access, Known};
 use crate::images::reference::Reference;
+
+/// The manifest of a copy has this label. Only such an image gives way to another copy.
+const COPY_LABEL: &str = "skiff.io/copy";
 
 /// The full names that garbage collection keeps until the disk is so full that pods would be evicted.
 pub fn names(ctx: &Context) -> Vec<String> {
@@ -63,15 +66,19 @@ pub(super) async fn adopt(ctx: &Context, copy: &PodImage) -> Result<(), Refusal>
     if !image.is_native() {
         return Err(Refusal::failed("the pod's node has another architecture"));
     }
+    let store = Store::new(ctx.cri.channel());
+    if !may_replace(ctx, &store, image).await? {
+        return add_secrets(ctx, copy).await;
+    }
     holding::gather(ctx, image, Visibility::Private).await?;
     holding::unpack(ctx, image).await?;
 
     let _changing = ctx.cluster.names.lock(&image.name).await;
-    let store = Store::new(ctx.cri.channel());
-    if store.target(&image.name).await?.is_none() {
+    if may_replace(ctx, &store, image).await? {
+        store.label(image.digest.as_str(), [(COPY_LABEL.to_owned(), "true".to_owned())].into()).await?;
         let name = Reference::parse(&image.name);
         if let Some(access) = access {
-            ctx.pull_records.begin(&image.name, None).map_err(unrecorded)?;
+            let _running = ctx.pull_records.begin(&image.name, None).map_err(unrecorded)?;
             let present = naming::assign(ctx, &store, &name, &image.target()).await?;
             ctx.pull_records.end(&image.name, Some((&present, access)), ctx.now()).map_err(unrecorded)?;
         } else {
@@ -81,6 +88,25 @@ pub(super) async fn adopt(ctx: &Context, copy: &PodImage) -> Result<(), Refusal>
         IMPORTED.notify_one();
     }
     blobs::unstage(ctx, &image.blobs).await
+}
+
+/// Whether the name is free, or stands for the copy of another build. What the node has got by itself stays.
+async fn may_replace(ctx: &Context, store: &Store, image: &Image) -> Result<bool, Refusal> {
+    let Some(present) = store.target(&image.name).await? else { return Ok(true) };
+    let is_own = pinned(ctx).contains(&image.name) || holding::held_names(ctx).await?.contains(&image.name);
+    Ok(present.digest != image.digest.as_str()
+        && !is_own
+        && blobs::has_label(store, &present.digest, COPY_LABEL).await?)
+}
+
+/// More pods may have proven their secrets since the node got the same build.
+async fn add_secrets(ctx: &Context, PodImage { image, access }: &PodImage) -> Result<(), Refusal> {
+    let Some((access, present)) = access.as_ref().zip(holding::named(ctx, image).await?) else { return Ok(()) };
+    if ctx.pull_records.known(&image.name, &present).map_err(unrecorded)? == Known::Preloaded {
+        return Ok(());
+    }
+    let secrets = Access { node_pods_accessible: false, ..access.clone() };
+    Ok(ctx.pull_records.add(&image.name, &present.id, &secrets, ctx.now()).map_err(unrecorded)?)
 }
 
 pub(super) async fn pull(ctx: &Context, name: &str) -> Result<(), Refusal> {
