@@ -6,7 +6,8 @@ up 2; laptop; tenant shop; R=198.18.0.1:6443
 mkdir $D/certs; k config view --raw -o json | jq -r '.clusters[0].cluster["certificate-authority-data"] | @base64d' >$D/certs/ca.crt
 k create sa ci >/dev/null; k create clusterrolebinding ci --clusterrole skiff:image-pusher --serviceaccount default:ci >/dev/null
 CI=ci:$(token default ci); export REGISTRY_AUTH_FILE=$D/auth.json
-STORAGE=(--root "$D/containers" --runroot "$D/containers-run" --storage-driver vfs)
+# podman refuses a runroot of more than 50 characters.
+STORAGE=(--root "$D/containers" --runroot "/run/podman-$L" --storage-driver vfs)
 copy() { on 0 skopeo --tmpdir $D copy -q --dest-cert-dir $D/certs "$@" 2>&1; }
 
 build pushed:1 skopeo --legacy --filler-mib 6 >$D/a.tar
