@@ -20,7 +20,7 @@ fallocate -l $(($(df -B1 --output=avail $D/2 | tail -n 1) - 70000000)) $D/2/fill
 mount -o bind,ro $STORE $STORE; volume backup db >/dev/null 2>&1 && broken "the backup succeeds"
 certificate=$D/1/server/tls/request-header-ca; cp $certificate.crt $D/whole.crt
 faketime -f -3600d openssl x509 -in $D/whole.crt -signkey $certificate.key -days 3610 -out $certificate.crt 2>/dev/null || broken "cannot sign"
-expected='BackupFailed:claim/default/db .*CertificateExpiring:server/n1/certificate/request-header-ca DiskAlmostFull:node/n2 MachineDown:machine/n3.*'
+expected='BackupDestinationUnusable:server/n1 BackupFailed:claim/default/db .*CertificateExpiring:server/n1/certificate/request-header-ca DiskAlmostFull:node/n2 MachineDown:machine/n3.*'
 within 120 '[[ $(firing) =~ $expected ]]'
 is "the alerts" "$expected" "$(firing)"
 
