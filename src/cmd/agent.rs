@@ -132,8 +132,8 @@ async fn start(
     let pool = joined.credentials.backend.clone();
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);
     let servers = Servers::OfAgent { pool: pool.clone(), user: node_user.name.clone() };
-    let (machine, own) = (config.machine.clone(), config.own_values.clone());
-    let mut shared = Follower::new(servers, machine, own, config.memory.as_ref(), config.shared.clone());
+    let mut shared =
+        Follower::new(servers, &config.machine, &config.own_values, config.memory.as_ref(), &config.shared);
     if !joined.is_offline {
         shared.wait_for_first().await;
     }

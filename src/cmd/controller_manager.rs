@@ -150,8 +150,10 @@ impl ControllerManager {
     }
 
     fn start_controllers(&self, scope: &Scope, client: Client, recorder: EventRecorder) {
-        let (cache, fixed) = (self.cache.clone(), self.settings.clone());
-        let (api, peers) = (self.api.clone(), self.peer_client.clone());
+        let cache = self.cache.clone();
+        let fixed = self.settings.clone();
+        let api = self.api.clone();
+        let peers = self.peer_client.clone();
         let used = |shared: &Shared| shared.values.only(&[Area::Failover, Area::LoadBalancer]);
 
         restarting(scope, "controllers", self.shared.clone(), used, move |scope, shared| {
@@ -169,7 +171,8 @@ impl ControllerManager {
     }
 
     fn start_images(&self, scope: &Scope, client: Client) {
-        let (api, cache) = (self.api.clone(), self.cache.clone());
+        let api = self.api.clone();
+        let cache = self.cache.clone();
         restarting(scope, "images", self.backups.backups.clone(), backups::Backups::values, move |scope, now| {
             let nodes = skiff_images::Nodes::new(api.clone(), None);
             skiff_images::start(scope, &nodes, &cache, &client, now.repositories.clone());
@@ -177,7 +180,9 @@ impl ControllerManager {
     }
 
     fn start_local_storage(&self, scope: &Scope, client: Client, recorder: EventRecorder, path: String) {
-        let (api, cache, cache_dir) = (self.api.clone(), self.cache.clone(), self.restic_cache_dir.clone());
+        let api = self.api.clone();
+        let cache = self.cache.clone();
+        let cache_dir = self.restic_cache_dir.clone();
         restarting(
             scope,
             "local storage",

@@ -21,7 +21,7 @@ use skiff_base::service::Scope;
 use skiff_base::telemetry::LogSettings;
 use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
-use skiff_config::shared::{Area, Shared};
+use skiff_config::shared::{Area, Shared, is_of_logs};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_cri::paths::Paths;
 use skiff_kubelet::config::{Config, ServingTls, Taint};
@@ -596,10 +596,6 @@ async fn until_done<T, E: std::error::Error + 'static, F: Future<Output = Result
         }
         tokio::time::sleep(NETWORK_RETRY).await;
     }
-}
-
-fn is_of_logs(setting: &str) -> bool {
-    setting.starts_with("log-forward")
 }
 
 fn taint(taint: &config::values::NodeTaint) -> Taint {

@@ -106,7 +106,8 @@ impl PackagedControllers {
     }
 
     fn start_ingress(&self, scope: &Scope, cache: Arc<Cache>, client: Client, recorder: EventRecorder) {
-        let (domain, load_balancer) = (self.cluster_domain.clone(), self.load_balancer);
+        let domain = self.cluster_domain.clone();
+        let load_balancer = self.load_balancer;
         let of_certificates = |shared: &Shared| shared.values.only(&[Area::Certificates]);
         restarting(scope, "ingress", self.shared.clone(), of_certificates, move |scope, shared| {
             let certificates = if shared.certificates.is_some() { Certificates::On } else { Certificates::Off };

@@ -34,8 +34,11 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Makes this server a candidate for `--control-plane-vip` while it has a leader and a working store.
 pub fn hold_vip(scope: &Scope, server: &Server, client: Client) {
-    let (name, fitness) = (server.config.node.name.clone(), server.settings.fitness().clone());
-    let (store, peer_client, clock) = (server.api.store.clone(), server.peer_client.clone(), server.clock.clone());
+    let name = server.config.node.name.clone();
+    let fitness = server.settings.fitness().clone();
+    let store = server.api.store.clone();
+    let peer_client = server.peer_client.clone();
+    let clock = server.clock.clone();
     let of_vip = |shared: &Shared| shared.values.filtered(|name| name == "control-plane-vip");
 
     restarting(scope, "virtual IP", server.settings.current(), of_vip, move |scope, shared| {
@@ -224,7 +227,8 @@ impl ServingNames {
         let added = moved_to.iter().map(ToString::to_string).filter(|ip| !sans.contains(ip));
         self.pki.serving.set_sans(sans.iter().cloned().chain(added).collect());
 
-        let (pki, now) = (self.pki.clone(), Timestamp::from_nanos(self.clock.wall_nanos()).as_secs());
+        let pki = self.pki.clone();
+        let now = Timestamp::from_nanos(self.clock.wall_nanos()).as_secs();
         let renewed = Scope::blocking(move || pki.serving.renew_if_due(now)).await;
         renewed.map_err(|error| format!("cannot issue a certificate for new addresses: {}", ErrorChain(&error)))?;
         self.peers.advertise_names(sans);

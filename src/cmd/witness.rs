@@ -108,8 +108,8 @@ async fn start(root: &Scope, mut config: ServerConfig) -> Result<Store> {
         cluster::join_members(&peer_client, &store, seed).await?;
     }
     let servers = Servers::OfWitness(peer_client.clone());
-    let (machine, own) = (config.machine.clone(), config.own_values.clone());
-    let shared = Follower::new(servers, machine, own, config.memory.as_ref(), config.shared.clone()).start(&http);
+    let shared = Follower::new(servers, &config.machine, &config.own_values, config.memory.as_ref(), &config.shared)
+        .start(&http);
     skiff_status::monitor_witness(&http, &config, store.clone(), &peer_client, pki, shared);
     Ok(store)
 }

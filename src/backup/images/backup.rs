@@ -9,8 +9,8 @@ use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::health::Fault;
 use skiff_client::{Cache, Client};
-use skiff_object::Options;
-use skiff_runtime::images::cluster::api::{Blob, CLUSTER_IMAGE, Image};
+use skiff_object::{Options, Status};
+use skiff_runtime::images::cluster::api::{Blob, CLUSTER_IMAGE, Digest, Image, Refusal};
 
 /// The destination is compared with the images again after this time.
 const SWEEP_PERIOD: Duration = Duration::from_secs(6 * 3600);
@@ -23,6 +23,21 @@ static NOT_BACKED_UP: Fault = Fault::warning(
 )
 .after_secs(60);
 
+/// Why the destination may lack an image.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("cannot list the images")]
+    List(#[from] Status),
+    #[error(transparent)]
+    Destination(#[from] repositories::Error),
+    #[error("no reachable node has {0}")]
+    Lost(Digest),
+    #[error("node {node}")]
+    Download { node: String, source: Refusal },
+    #[error("{name}")]
+    Image { name: String, source: Box<Error> },
+}
+
 pub async fn run(nodes: &Nodes, cache: &Cache, client: &Client, destination: &Arc<Repositories>) {
     let _reported = NOT_BACKED_UP.clear_on_drop();
     let mut changes = cache.subscribe(&[&CLUSTER_IMAGE]);
@@ -32,7 +47,8 @@ pub async fn run(nodes: &Nodes, cache: &Cache, client: &Client, destination: &Ar
         let pause = if failures == 0 { SWEEP_PERIOD } else { RETRY.delay(failures) };
         let _ = tokio::time::timeout(pause, changes.next()).await;
 
-        let failure = synchronize(nodes, client, destination, &mut known).await.err();
+        let result = synchronize(nodes, client, destination, &mut known).await;
+        let failure = result.err().map(|error| ErrorChain(&error).to_string());
         if let Some(error) = &failure {
             tracing::warn!(error, "cannot back up the images of the cluster");
         }
@@ -47,9 +63,9 @@ async fn synchronize(
     client: &Client,
     destination: &Arc<Repositories>,
     known: &mut Option<Vec<String>>,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     // Blobs are erased by this list, so it does not come from the cache.
-    let list = client.list(&CLUSTER_IMAGE, "", Options::default()).await.map_err(|status| status.message)?;
+    let list = client.list(&CLUSTER_IMAGE, "", Options::default()).await?;
     let images: Vec<Image> = list.items.iter().filter_map(Image::read).collect();
     // Other tasks report a destination that does not work.
     if images.is_empty() && !destination.has_image_blobs().await.unwrap_or(false) {
@@ -57,7 +73,7 @@ async fn synchronize(
         return Ok(());
     }
 
-    let mut saved = destination.image_blobs().await.map_err(describe)?;
+    let mut saved = destination.image_blobs().await?;
     let builds = Vec::from_iter(images.iter().map(|image| format!("{}@{}", image.name, image.digest)));
     let lacks_blobs =
         images.iter().flat_map(|image| &image.blobs).any(|blob| !saved.has(blob.digest.as_str(), blob.size));
@@ -67,9 +83,9 @@ async fn synchronize(
     for image in &images {
         for blob in &image.blobs {
             if !saved.has(blob.digest.as_str(), blob.size)
-                && let Err(why) = save(nodes, &mut saved, blob).await
+                && let Err(error) = save(nodes, &mut saved, blob).await
             {
-                result = Err(format!("{}: {why}", image.name));
+                result = Err(Error::Image { name: image.name.clone(), source: error.into() });
                 break;
             }
         }
@@ -86,18 +102,14 @@ async fn synchronize(
     // An object that this release cannot read may refer to any blob.
     if images.len() == list.items.len() {
         let used = Vec::from_iter(images.iter().flat_map(|image| &image.blobs).map(|blob| blob.digest.as_str()));
-        saved.keep_only(&used, list.revision).await.map_err(describe)?;
+        saved.keep_only(&used, list.revision).await?;
     }
     result
 }
 
-async fn save(nodes: &Nodes, saved: &mut repositories::ImageBlobs, blob: &Blob) -> Result<(), String> {
+async fn save(nodes: &Nodes, saved: &mut repositories::ImageBlobs, blob: &Blob) -> Result<(), Error> {
     let holder = nodes.locate(std::slice::from_ref(&blob.digest)).await.remove(&blob.digest);
-    let node = holder.ok_or_else(|| format!("no reachable node has {}", blob.digest))?.node;
-    let chunks = nodes.download(&node, &blob.digest).await.map_err(|refusal| format!("node {node}: {refusal}"))?;
-    saved.write(blob.digest.as_str(), blob.size, chunks).await.map_err(describe)
-}
-
-fn describe(error: repositories::Error) -> String {
-    ErrorChain(&error).to_string()
+    let node = holder.ok_or_else(|| Error::Lost(blob.digest.clone()))?.node;
+    let chunks = nodes.download(&node, &blob.digest).await.map_err(|source| Error::Download { node, source })?;
+    Ok(saved.write(blob.digest.as_str(), blob.size, chunks).await?)
 }

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-
-use crate::nodes::{Nodes, PARALLEL_NODES_MAX, ready_in};
+use crate::nodes::{Nodes, ready_in};
 use crate::rounds::Rounds;
 use skiff_backup::repositories::Repositories;
 use skiff_base::health::Fault;
@@ -35,21 +33,13 @@ pub async fn run(nodes: &Nodes, cache: &Cache, destination: Option<&Arc<Reposito
     let mut changes = cache.subscribe(&[&CLUSTER_IMAGE, &NODE]);
     let mut rounds = Rounds::new(&NOT_DELIVERED);
     loop {
-        let due = {
+        let wishes = {
             let snap = cache.snapshot();
             let images: Arc<[Image]> = snap.range(&CLUSTER_IMAGE.resource().prefix()).filter_map(Image::read).collect();
             let receivers = if images.is_empty() { Vec::new() } else { ready_in(&snap) };
-            rounds.due(receivers.into_iter().map(|node| (node, images.clone())).collect())
+            receivers.into_iter().map(|node| (node, images.clone())).collect()
         };
-
-        let work = stream::iter(due).map(|(node, images)| async move {
-            let result = deliver(nodes, &node, &images, destination).await;
-            (node, result)
-        });
-        let mut results = work.buffer_unordered(PARALLEL_NODES_MAX);
-        while let Some((node, result)) = results.next().await {
-            rounds.record(&node, result);
-        }
+        rounds.run(wishes, |node, images| async move { deliver(nodes, &node, &images, destination).await }).await;
 
         rounds.wait(&mut changes).await;
         tokio::time::sleep(PAUSE).await;

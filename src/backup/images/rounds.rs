@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+use crate::nodes::PARALLEL_NODES_MAX;
 use skiff_base::backoff::Backoff;
 use skiff_base::health::Fault;
 use skiff_client::{ObjectView, Subscription};
@@ -35,8 +37,23 @@ impl<T: Clone + PartialEq> Rounds<T> {
         Self { asked: HashMap::new(), fault }
     }
 
+    /// Does the `work` for each wish that is due, on several nodes at a time.
+    pub async fn run<F>(&mut self, wishes: Vec<(ObjectView<Node>, T)>, work: impl Fn(String, T) -> F)
+    where
+        F: Future<Output = Result<(), Refusal>>,
+    {
+        let started = stream::iter(self.due(wishes)).map(|(node, wish)| {
+            let working = work(node.clone(), wish);
+            async move { (node, working.await) }
+        });
+        let mut results = started.buffer_unordered(PARALLEL_NODES_MAX);
+        while let Some((node, result)) = results.next().await {
+            self.record(&node, result);
+        }
+    }
+
     /// Returns the wishes that are new or due again, and forgets the nodes without one.
-    pub fn due(&mut self, wishes: Vec<(ObjectView<Node>, T)>) -> Vec<(String, T)> {
+    fn due(&mut self, wishes: Vec<(ObjectView<Node>, T)>) -> Vec<(String, T)> {
         let now = Instant::now();
         let mut earlier = std::mem::take(&mut self.asked);
         let mut due = Vec::new();
@@ -53,7 +70,7 @@ impl<T: Clone + PartialEq> Rounds<T> {
         due
     }
 
-    pub fn record(&mut self, node: &str, result: Result<(), Refusal>) {
+    fn record(&mut self, node: &str, result: Result<(), Refusal>) {
         let Some(asked) = self.asked.get_mut(node) else { return };
         asked.failures = if result.is_ok() { 0 } else { asked.failures + 1 };
         asked.due_at = Instant::now() + if result.is_ok() { SWEEP_PERIOD } else { RETRY.delay(asked.failures) };

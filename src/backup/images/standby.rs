@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-
-use crate::nodes::{Nodes, PARALLEL_NODES_MAX, on, ready_in};
+use crate::nodes::{Nodes, on, ready_in};
 use crate::report::image_names;
 use crate::rounds::Rounds;
 use skiff_base::health::Fault;
@@ -44,15 +42,8 @@ pub async fn run(nodes: &Nodes, cache: &Cache) {
     let mut changes = cache.subscribe(&[&POD, &NODE]);
     let mut rounds = Rounds::new(&NOT_PREPARED);
     loop {
-        let due = rounds.due(plan(&cache.snapshot()));
-        let work = stream::iter(due).map(|(node, sources)| async move {
-            let result = prepare(nodes, &node, &sources).await;
-            (node, result)
-        });
-        let mut results = work.buffer_unordered(PARALLEL_NODES_MAX);
-        while let Some((node, result)) = results.next().await {
-            rounds.record(&node, result);
-        }
+        let wishes = plan(&cache.snapshot());
+        rounds.run(wishes, |node, sources| async move { prepare(nodes, &node, &sources).await }).await;
 
         rounds.wait(&mut changes).await;
         tokio::time::sleep(PAUSE).await;

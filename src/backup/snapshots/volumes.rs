@@ -16,7 +16,7 @@ use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{named_node, path_of};
 use skiff_object::ObjectRef;
 use skiff_object::kind::PERSISTENT_VOLUME;
-use skiff_store::{KeyRange, WatchEnd, WatchError};
+use skiff_store::KeyRange;
 use skiff_volume_api::backups::BackupState;
 
 pub(crate) const RULE: Rule<'static> = Rule { prefix: "volume-change", keep: 1, keep_bytes: u64::MAX };
@@ -55,14 +55,9 @@ impl Backup {
                 (places(state.range(&volumes)), state.revision())
             };
             if (current.is_subset(&saved) && !is_owed) || self.store.is_outside() {
-                let is_closed = async {
-                    match self.store.watch(volumes.clone(), revision) {
-                        Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
-                        Err(error) => error == WatchError::Closed,
-                    }
-                };
+                let change = self.store.wait_for_change(volumes.clone(), revision);
                 tokio::select! {
-                    is_closed = is_closed => if is_closed { return std::future::pending().await },
+                    is_open = change => if !is_open { return std::future::pending().await },
                     () = self.owed.notified() => is_owed = true,
                 }
                 tokio::time::sleep(GATHERING).await;

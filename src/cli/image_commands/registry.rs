@@ -66,16 +66,15 @@ impl Registry {
     }
 
     async fn exchange(&self, request: request::Builder, body: Bytes) -> Result<(StatusCode, Bytes)> {
-        let response = self.0.send(skiff_admin::USER, request.body(body.into())?).await;
-        let (head, body) = response.map_err(|status| anyhow!(status.message))?.into_parts();
-        Ok((head.status, read(body).await.map_err(|status| anyhow!(status.message))?))
+        let response = self.0.send(skiff_admin::USER, request.body(body.into())?).await?;
+        Ok((response.status(), read(response.into_body()).await?))
     }
 
     async fn stream(&self, request: request::Builder, size: u64, chunks: Chunks) -> Result<(StatusCode, Bytes)> {
         let body: skiff_client::remote::StreamBody = Box::pin(StreamBody::new(chunks.map_ok(Frame::data)));
-        let response = self.0.stream(skiff_admin::USER, request.header(header::CONTENT_LENGTH, size).body(body)?).await;
-        let (head, body) = response.map_err(|failure| anyhow!(failure.status.message))?.into_parts();
-        Ok((head.status, read(body).await.map_err(|status| anyhow!(status.message))?))
+        let request = request.header(header::CONTENT_LENGTH, size).body(body)?;
+        let response = self.0.stream(skiff_admin::USER, request).await.map_err(|failure| failure.status)?;
+        Ok((response.status(), read(response.into_body()).await?))
     }
 }
 

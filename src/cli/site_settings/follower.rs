@@ -45,9 +45,22 @@ pub struct Follower {
 
 impl Follower {
     /// `first` applies until a server answers.
-    pub fn new(servers: Servers, machine: Machine, own: Values, memory: Option<&Memory>, first: Arc<Shared>) -> Self {
-        let received = memory.map(|memory| memory.values.clone());
-        Self { servers, machine, own, received, is_saved: true, failures: 0, current: watch::Sender::new(first) }
+    pub fn new(
+        servers: Servers,
+        machine: &Machine,
+        own: &Values,
+        memory: Option<&Memory>,
+        first: &Arc<Shared>,
+    ) -> Self {
+        Self {
+            servers,
+            machine: machine.clone(),
+            own: own.clone(),
+            received: memory.map(|memory| memory.values.clone()),
+            is_saved: true,
+            failures: 0,
+            current: watch::Sender::new(first.clone()),
+        }
     }
 
     /// Waits for the first settings that this machine ever gets. Without them, it could pull from a forbidden registry.
@@ -94,7 +107,8 @@ impl Follower {
         self.failures = 0;
 
         if answer.values.is_some() {
-            (self.received, self.is_saved) = (answer.values, false);
+            self.received = answer.values;
+            self.is_saved = false;
             self.apply();
         }
         Ok(())

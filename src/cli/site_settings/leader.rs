@@ -82,7 +82,8 @@ impl SettingsServer {
 
         // Other nodes read `registries.yaml`, even if this one does not.
         let machine = Machine { runs_containerd: true, own_tls_files: Vec::new(), ..self.machine.clone() };
-        let (mut known, mut warnings) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut warnings = Vec::new();
         let before = Shared::read(record.values(), &machine, &mut known).ok();
         let after = Shared::read(next.values(), &machine, &mut warnings).and_then(Shared::checked);
         let after = after.map_err(|error| invalid(format!("{error:#}")))?;
@@ -145,7 +146,8 @@ impl SettingsServer {
         let is_running = |backup: &&ObjectRef| backup.tree().text("status.phase") == "Running";
         let Some(running) = state.range(&all).find(is_running) else { return Ok(()) };
 
-        let (namespace, name) = (running.key().namespace(), running.key().name());
+        let namespace = running.key().namespace();
+        let name = running.key().name();
         let why = format!(
             "the destination cannot change while a backup is running: wait for it, or cancel it with \
              `kubectl delete volumebackup -n {namespace} {name}`"
@@ -181,7 +183,8 @@ impl SettingsServer {
 
 /// The log has each change, also where no audit log is configured.
 fn log(record: &Record, next: &Record) {
-    let (old, new) = (record.values(), next.values());
+    let old = record.values();
+    let new = next.values();
     for (name, entry) in next.entries.iter().filter(|(name, _)| old.get(name) != new.get(name)) {
         let value = Definition::named(name).map(|definition| definition.show(&entry.values)).unwrap_or_default();
         tracing::info!(name, value, by = super::listing::origin(name, next), "changed a setting of the cluster");

@@ -47,7 +47,8 @@ pub fn restarting<S: Send + Sync + 'static, T: Send + Sync + 'static>(
 impl<S, T> Component<S, T> {
     async fn follow(&mut self) {
         loop {
-            let (values_of, used) = (self.values_of, &self.running.1);
+            let values_of = self.values_of;
+            let used = &self.running.1;
             let has_changed = tokio::select! {
                 Ok(_) = self.source.wait_for(|now| values_of(now) != *used) => true,
                 () = self.scope.stopping() => false,

@@ -23,7 +23,7 @@ use skiff_config::shared::record::{Change, Origin, PLACE, Record, Start};
 use skiff_config::shared::{Definition, Fitness, Machine, Shared, Values, fingerprint};
 use skiff_object::{Reason, Timestamp};
 use skiff_security::pki::Pki;
-use skiff_store::{KeyRange, Store, WatchEnd, WatchError};
+use skiff_store::{KeyRange, Store};
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
@@ -242,7 +242,8 @@ impl SettingsServer {
             let revision = self.store.state().revision();
             let memory = self.refresh().await;
             if saved.as_ref() != Some(&memory) {
-                let (written, dir) = (memory.clone(), self.machine.data_dir.join("server"));
+                let written = memory.clone();
+                let dir = self.machine.data_dir.join("server");
                 match Scope::blocking(move || written.write(&dir)).await {
                     Ok(()) => (*saved, failures) = (Some(memory), 0),
                     Err(error) => {
@@ -252,14 +253,9 @@ impl SettingsServer {
                 }
             }
 
-            let is_closed = async {
-                match self.store.watch(KeyRange::resource(&settings_resource()), revision) {
-                    Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
-                    Err(error) => error == WatchError::Closed,
-                }
-            };
+            let keys = KeyRange::resource(&settings_resource());
             tokio::select! {
-                is_closed = is_closed => if is_closed { return },
+                is_open = self.store.wait_for_change(keys, revision) => if !is_open { return },
                 () = self.is_announced.notified() => (),
                 () = tokio::time::sleep(RETRY.delay(failures)), if failures > 0 => (),
             }

@@ -81,7 +81,8 @@ pub fn problems(answers: Vec<Answer>, known: &[Problem]) -> Vec<Problem> {
 
 /// Names the settings in which servers differ from the server `own`, which has `settings`.
 pub fn of_settings(answers: &[Answer], own: &str, settings: &Fingerprints) -> Option<Problem> {
-    let (mut flags, mut servers) = (BTreeSet::new(), BTreeSet::new());
+    let mut flags = BTreeSet::new();
+    let mut servers = BTreeSet::new();
     for (server, other) in answers.iter().filter_map(|it| Some((it.name.as_str(), it.settings.as_ref()?))) {
         for name in settings.keys().chain(other.keys()).filter(|name| settings.get(*name) != other.get(*name)) {
             flags.insert(format!("--{name}"));
@@ -89,7 +90,8 @@ pub fn of_settings(answers: &[Answer], own: &str, settings: &Fingerprints) -> Op
         }
     }
 
-    let (flags, servers) = (Vec::from_iter(flags).join(", "), Vec::from_iter(servers).join(", "));
+    let flags = Vec::from_iter(flags).join(", ");
+    let servers = Vec::from_iter(servers).join(", ");
     let message = format!("{own} differs from {servers} in {flags}, so it matters which server answers or leads");
     let remedy = "Give all servers the same flags and files, and restart them one at a time.";
     (!flags.is_empty()).then(|| Problem::warning(SETTINGS_DIFFER, message, remedy))

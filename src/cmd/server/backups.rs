@@ -154,7 +154,8 @@ impl Setup {
         keys: ServerKeys,
         repositories: Option<&Arc<Repositories>>,
     ) -> Result<Arc<Backup>> {
-        let (store, clock) = (self.store.clone(), self.clock.clone());
+        let store = self.store.clone();
+        let clock = self.clock.clone();
         let backup = Backup::new(store, Box::new(keys), clock, self.name.clone(), shared.backup.clone())?;
         if let Some(former) = &self.former_name {
             backup.adopt_snapshots_of(former);

@@ -256,7 +256,9 @@ fn listen(
 }
 
 fn site(server: &Server) -> administrator::CurrentSite {
-    let (shared, tls_sans, port) = (server.settings.current(), server.config.tls_sans.clone(), server.config.port);
+    let shared = server.settings.current();
+    let tls_sans = server.config.tls_sans.clone();
+    let port = server.config.port;
     Arc::new(move || {
         let shared = shared.borrow();
         let virtual_ips = shared.load_balancer.control_plane_vip.clone();

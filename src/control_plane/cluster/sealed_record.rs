@@ -77,7 +77,8 @@ impl<T: Clone + Default + Serialize + DeserializeOwned> SealedRecord<T> {
 
     /// Stores `content` unless the record has changed since it was `stored`. This works only on the leader.
     pub async fn replace(&self, stored: Option<&ObjectRef>, content: &T) -> Result<(), Status> {
-        let (key, payload) = (self.key.clone(), self.seal(content).await?);
+        let key = self.key.clone();
+        let payload = self.seal(content).await?;
         let command = match stored {
             Some(stored) => Command::update(key, stored.revision(), payload),
             None => Command::create(key, payload),

@@ -435,6 +435,14 @@ impl Store {
         self.watch_topic(keys.into(), from)
     }
 
+    /// Returns when `keys` may have changed after `from`. Returns `false` if the server stops instead.
+    pub async fn wait_for_change(&self, keys: KeyRange, from: Revision) -> bool {
+        match self.watch(keys, from) {
+            Ok(mut watch) => !matches!(watch.next().await, Err(WatchEnd::Closed)),
+            Err(error) => error != WatchError::Closed,
+        }
+    }
+
     /// As [`Store::watch`], for the changes of a topic.
     pub fn watch_topic(&self, topic: Topic, from: Revision) -> Result<Watch, WatchError> {
         self.watch_cache.watch(topic, from)

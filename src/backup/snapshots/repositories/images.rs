@@ -77,7 +77,8 @@ impl ImageBlobs {
         let repositories = self.repositories.clone();
         let folder = self.folder.clone();
         let pieces = stream::iter(pieces(size)).then(move |(number, bytes)| {
-            let (repositories, cipher) = (repositories.clone(), cipher.clone());
+            let repositories = repositories.clone();
+            let cipher = cipher.clone();
             let path = format!("{folder}/{}", cipher.file(number));
             async move {
                 let damaged = || io::Error::other(format!("{} is damaged", repositories.storage.locate(&path)));
@@ -178,7 +179,8 @@ impl Cipher {
         file.extend_from_slice(&nonce);
         file.extend_from_slice(piece);
 
-        let (nonce, place) = (Nonce::assume_unique_for_key(nonce), Aad::from(number.to_be_bytes()));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let place = Aad::from(number.to_be_bytes());
         let tag = self.aead()?.seal_in_place_separate_tag(nonce, place, &mut file[NONCE_LEN..]).ok()?;
         file.extend_from_slice(tag.as_ref());
         Some(file.into())
@@ -186,7 +188,8 @@ impl Cipher {
 
     fn open(&self, number: u64, mut file: Vec<u8>) -> Option<Bytes> {
         let (nonce, sealed) = file.split_first_chunk_mut::<NONCE_LEN>()?;
-        let (nonce, place) = (Nonce::assume_unique_for_key(*nonce), Aad::from(number.to_be_bytes()));
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let place = Aad::from(number.to_be_bytes());
         let bytes = self.aead()?.open_in_place(nonce, place, sealed).ok()?.len();
         Some(Bytes::from(file).slice(NONCE_LEN..NONCE_LEN + bytes))
     }

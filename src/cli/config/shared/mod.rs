@@ -31,7 +31,7 @@ use skiff_runtime::images::context::ImageSettings;
 
 pub use content::Content;
 pub use fitness::Fitness;
-pub use values::{Area, Definition, Values, definitions, fingerprint};
+pub use values::{Area, Definition, Values, definitions, fingerprint, is_of_logs};
 
 /// The settings with which servers do their duties.
 #[derive(Debug, Args)]

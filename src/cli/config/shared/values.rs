@@ -20,7 +20,8 @@ use skiff_base::hex::hex;
 
 /// Settings with one of these prefixes describe one service together. Values from two sources could send the secret of
 /// one service to another, or name a place that nobody has meant.
-const GROUPS: [&str; 4] = ["s3", "acme", "alert", "log-forward"];
+const GROUPS: [&str; 4] = ["s3", "acme", "alert", LOG_FORWARD];
+const LOG_FORWARD: &str = "log-forward";
 
 static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(define);
 
@@ -75,6 +76,11 @@ pub(super) fn group(name: &str) -> &str {
     // With a bucket, snapshots no longer go to the directory of volume backups.
     let name = if name == "volume-backups" { "s3" } else { name };
     GROUPS.into_iter().find(|prefix| name.starts_with(prefix)).unwrap_or(name)
+}
+
+/// Whether the setting concerns the forwarding of logs.
+pub fn is_of_logs(name: &str) -> bool {
+    group(name) == LOG_FORWARD
 }
 
 /// Tells two values apart without showing them.
@@ -293,7 +299,9 @@ mod tests {
     #[test]
     fn a_file_is_stored_as_its_content_and_never_shown() {
         let dir = tempfile::tempdir().unwrap();
-        let (key, registries, ca) = (dir.path().join("key"), dir.path().join("r.yaml"), dir.path().join("ca"));
+        let key = dir.path().join("key");
+        let registries = dir.path().join("r.yaml");
+        let ca = dir.path().join("ca");
         std::fs::write(&key, "\u{feff}hush\r\n").unwrap();
         std::fs::write(&ca, "the CA").unwrap();
         let config = format!("{{auth: {{password: hush}}, tls: {{ca_file: {}}}}}", ca.display());

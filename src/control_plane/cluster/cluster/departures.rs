@@ -12,7 +12,7 @@ use skiff_base::health::Fault;
 use skiff_base::service::Scope;
 use skiff_object::ObjectRef;
 use skiff_object::kind::NODE;
-use skiff_store::{Change, Command, KeyRange, Store, WatchEnd, WatchError};
+use skiff_store::{Change, Command, KeyRange, Store};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// This is longer than a failing attempt takes.
@@ -54,11 +54,7 @@ async fn run(peer_client: &PeerClient, store: &Store) {
         };
         if records.is_empty() {
             observed = Duration::ZERO;
-            let is_closed = match store.watch(range, revision) {
-                Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
-                Err(error) => error == WatchError::Closed,
-            };
-            if is_closed {
+            if !store.wait_for_change(range, revision).await {
                 return std::future::pending().await;
             }
             continue;

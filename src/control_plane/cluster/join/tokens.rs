@@ -22,7 +22,7 @@ use skiff_object::{Revision, Status};
 use skiff_security::join::{JoinToken, SERVER};
 use skiff_security::pki::{Pki, SharedFiles};
 use skiff_security::random_bytes;
-use skiff_store::{Etcd, KeyRange, Store, WatchEnd, WatchError};
+use skiff_store::{Etcd, KeyRange, Store};
 
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -97,11 +97,7 @@ impl JoinTokens {
             }
             NOT_APPLIED.clear("");
             let range = KeyRange::resource(&token_record::resource());
-            let ended = match self.store.watch(range, state.revision()) {
-                Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
-                Err(error) => error == WatchError::Closed,
-            };
-            if ended {
+            if !self.store.wait_for_change(range, state.revision()).await {
                 return;
             }
         }
