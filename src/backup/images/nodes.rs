@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::{StatusCode, header};
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use skiff_apiserver::Api;
 use skiff_apiserver::answer::read_body_up_to;
@@ -30,6 +30,9 @@ use skiff_store::KeyRange;
 pub(crate) const PARALLEL_NODES_MAX: usize = 16;
 /// A machine that has died is still Ready for a while, and delays an import by this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// A server answers before its kubelet and containerd have started, so requests wait for a first node until then.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const START_POLL_PERIOD: Duration = Duration::from_millis(250);
 /// For requests that only look something up.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// For requests that copy or unpack. They also end when their node stops being Ready.
@@ -46,6 +49,7 @@ pub struct Nodes {
     api: Arc<Api>,
     /// This is the server's own node, to which blobs need not cross the network.
     own: Option<String>,
+    started_at: Instant,
 }
 
 /// Where a shared blob was found.
@@ -56,7 +60,7 @@ pub(crate) struct Holder {
 
 impl Nodes {
     pub fn new(api: Arc<Api>, own: Option<String>) -> Self {
-        Self { api, own }
+        Self { api, own, started_at: Instant::now() }
     }
 
     pub(crate) fn stored(&self, kind: &Kind) -> Vec<ObjectRef> {
@@ -113,6 +117,16 @@ impl Nodes {
 
     /// Returns the answer of the first node that grants the request, or else the most telling refusal.
     pub(crate) async fn ask_any<T: DeserializeOwned>(&self, request: &Request) -> Result<(String, T), Refusal> {
+        let deadline = self.started_at + START_TIMEOUT;
+        loop {
+            match self.ask_in_turn(request).await {
+                Err(Refusal::Failed(_)) if Instant::now() < deadline => tokio::time::sleep(START_POLL_PERIOD).await,
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn ask_in_turn<T: DeserializeOwned>(&self, request: &Request) -> Result<(String, T), Refusal> {
         let mut refusal = None;
         for node in self.ready().into_iter().take(PARALLEL_NODES_MAX) {
             match self.ask(&node, request).await {

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# An import right after the server's start waits for the node. A removal leaves the same image to an archive that has it.
+# A node of another architecture starts no pod with the name, although it has an image of that name.
+. "$CHECKS/lib.sh"; . "$here/images.bash"
+up 1; laptop; build early:dev early >$D/early.tar
+
+power_off 1; lab hosts $L 1; lab start $L 1
+LAB_POLL_SECS=0.02 within 30 '[ $(api /readyz) != 000 ]' || broken "the server does not return"
+is "an import at the server's start" "(.|
+)*Pods can start it on: n1" "$(image import $D/early.tar)"
+is "its build" early "$(sees early:dev 1)"
+
+build both:dev shared >$D/both.tar; cp $D/both.tar $D/1/agent/images/
+within 30 has_image 1 both:dev || broken "the archive is not imported"
+image import $D/both.tar >/dev/null; image remove both:dev >/dev/null
+is "the image of the archive after the removal" shared "$(sees both:dev 1 Never)"
+
+import foreign:dev native
+record=$(k get clusterimages -o json | jq -r '.items[] | select(.spec.name | endswith("foreign:dev")).metadata.name')
+k patch clusterimage $record --type merge -p '{"spec": {"architectures": ["riscv64"]}}' >/dev/null || broken "cannot edit the record"
+is "a pod on another architecture" "ErrImagePull|ImagePullBackOff" "$(SEES_SECS=8 sees foreign:dev 1)"
+is "the reason" ".*riscv64.*" "$(warnings | tr '\n' ' ')"
+tally
