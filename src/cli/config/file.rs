@@ -62,7 +62,10 @@ pub fn read(file: &Path, must_exist: bool) -> Result<Settings> {
 pub(crate) fn parse(path: &Path, text: &str) -> Result<Settings> {
     let mut files = Files::default();
     files.add(&flags_of(&Cli::command()), path, text).map_err(|problem| anyhow!("{}: {problem}", path.display()))?;
-    files.warnings.first().map_or(Ok(files.settings), |warning| Err(anyhow!("{warning}")))
+    files
+        .warnings
+        .first()
+        .map_or(Ok(files.settings), |warning| Err(anyhow!("nothing was changed, because of this warning: {warning}")))
 }
 
 fn flags_of(cli: &Command) -> Vec<&Arg> {

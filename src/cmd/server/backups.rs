@@ -65,6 +65,8 @@ pub struct Setup {
     pub name: String,
     /// The name that this server had at its last start, if that was another.
     pub former_name: Option<String>,
+    /// The settings at the end of this server's last run. An edit of its files may have changed them since.
+    pub former_values: Option<Values>,
     pub is_drill: bool,
     pub is_safe_mode: bool,
 }
@@ -113,7 +115,7 @@ impl SealedWithToken for Current {
 
 impl Setup {
     pub fn start(self, scope: &Scope, settings: skiff_site_settings::Current) -> Current {
-        let mut place = place_of(&settings.borrow());
+        let mut place = place_of(self.former_values.as_ref().unwrap_or(&settings.borrow().values));
         let backups = restarting(scope, "backups", settings.clone(), of_backups, move |scope, shared| {
             let started = self.start_with(scope, shared);
             let failure = started.as_ref().err().map(|error| format!("{error:#}"));
@@ -121,7 +123,7 @@ impl Setup {
 
             let (repositories, snapshots) = started.unwrap_or_default();
             // Without a snapshot, a new destination would restore nothing until the next scheduled one.
-            let is_moved = std::mem::replace(&mut place, place_of(shared)) != place;
+            let is_moved = std::mem::replace(&mut place, place_of(&shared.values)) != place;
             if let Some(snapshots) = snapshots.as_ref().filter(|_| is_moved) {
                 snapshots.take_soon();
             }
@@ -176,8 +178,8 @@ impl Setup {
     }
 }
 
-fn place_of(shared: &Shared) -> Values {
-    shared.values.filtered(|name| PLACE.contains(&name))
+fn place_of(values: &Values) -> Values {
+    values.filtered(|name| PLACE.contains(&name))
 }
 
 fn of_backups(shared: &Shared) -> Values {

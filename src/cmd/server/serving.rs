@@ -101,7 +101,10 @@ pub async fn start(
     // With the state in etcd, there are neither encryption keys nor snapshots.
     let keys = keyring.clone().map(|keyring| ServerKeys::new(&config, &pki, tokens.clone(), keyring)).transpose()?;
     let name = config.node.name.clone();
+    // A restored server must not hide the snapshot that it came from behind a new one.
+    let last_run = config.memory.as_ref().filter(|memory| memory.given.is_some() && memory.restored.0.is_empty());
     let backups = backups::Setup {
+        former_values: last_run.map(|memory| memory.values.clone()),
         store: store.clone(),
         client: client.clone(),
         tokens: tokens.clone(),

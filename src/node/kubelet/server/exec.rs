@@ -19,6 +19,7 @@ use skiff_base::error::ErrorChain;
 use skiff_object::Tree;
 use skiff_object::tree::json;
 use skiff_runtime::containerd::exec::{Command, ExecError, Pipes};
+use skiff_runtime::containerd::sessions;
 use skiff_transport::spdy::{self, Frame};
 
 const READ_BYTES: usize = 32 << 10;
@@ -110,7 +111,7 @@ async fn run(
     // A command may end without reading all of its input.
     tokio::select! {
         ended = &mut end => ended,
-        fed = feed(received, stdin, streams.stdin, outbox) => {
+        fed = sessions::during(feed(received, stdin, streams.stdin, outbox)) => {
             let ended = end.await;
             fed?;
             ended

@@ -73,16 +73,19 @@ pub fn exec_with_input(
     let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
     // It outlives the client's connection and credential, to collect the command.
     #[expect(clippy::disallowed_methods, reason = "one command")]
-    scope.spawn("exec", sessions::during(super::exec::serve(far, command, wanted)));
+    scope.spawn("exec", super::exec::serve(far, command, wanted));
 
     if let Some(protocol) = chosen(request.headers(), &websocket::PROTOCOLS) {
         return translate(scope, credential, request, protocol, near, wanted);
     }
     let client = hyper::upgrade::on(&mut request);
-    spawn(scope, "exec stream", credential, async move {
+    let relay = async move {
         let Ok(client) = client.await else { return };
         let _ = skiff_transport::relay::bytes(TokioIo::new(client), near).await;
-    });
+    };
+    // This is no session, since it lasts as long as the command even if the client has left.
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
+    scope.spawn("exec stream", async move { credential.limit(relay).await });
     let mut answer = empty(StatusCode::SWITCHING_PROTOCOLS);
     *answer.headers_mut() = spdy_headers(RUNTIME_PROTOCOL);
     Ok(answer)

@@ -37,6 +37,9 @@ static NOT_IMPORTED: Fault = Fault::warning(
 /// Tells the node that its list of images is outdated.
 pub static IMPORTED: Notify = Notify::const_new();
 
+/// Says that an image of an archive or a list may be missing.
+pub(super) static LOOK_AGAIN: Notify = Notify::const_new();
+
 /// By file name.
 type State = BTreeMap<String, Imported>;
 
@@ -67,6 +70,7 @@ pub async fn run(ctx: &Context) {
         tokio::select! {
             // Polling would interrupt every long pull.
             () = watch.changed(), if !watch.is_polling() => retry = RETRY_MIN,
+            () = LOOK_AGAIN.notified() => retry = RETRY_MIN,
             () = failed => retry = (retry * 2).min(RETRY_MAX),
         }
     }

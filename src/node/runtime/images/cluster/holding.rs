@@ -96,13 +96,30 @@ pub(super) async fn release_except(ctx: &Context, name: &str, kept: Option<&str>
 /// Fails unless layers of this size fit. Garbage collection would erase earlier builds only on a much fuller disk.
 pub(super) async fn make_room(ctx: &Context, bytes: u64) -> Result<(), Refusal> {
     if blobs::check_room(ctx, bytes).is_err() {
-        erase_earlier_builds(ctx, &Vec::from_iter(held_names(ctx).await?)).await?;
+        let held = held_names(ctx).await?;
+        erase_earlier_builds(ctx, |builds| builds.iter().all(|build| is_in_repository_of(build, &held))).await?;
     }
     blobs::check_room(ctx, bytes)
 }
 
-/// Erases the builds that have lost one of these `names` to a later build, unless a container or an archive has them.
-pub(super) async fn erase_earlier_builds(ctx: &Context, names: &[String]) -> Result<(), Refusal> {
+/// Erases the earlier builds of a removed image. A build has only its repository's name left, so it stays while another
+/// tag of that repository does.
+pub(super) async fn erase_builds_of(ctx: &Context, name: &str) -> Result<(), Refusal> {
+    let held = held_names(ctx).await?;
+    let is_orphan = |builds: &[Reference]| {
+        builds.iter().any(|build| build.shares_repository(name))
+            && !builds.iter().any(|build| is_in_repository_of(build, &held))
+    };
+    erase_earlier_builds(ctx, is_orphan).await
+}
+
+fn is_in_repository_of(build: &Reference, names: &BTreeSet<String>) -> bool {
+    names.iter().any(|name| build.shares_repository(name))
+}
+
+/// Erases the builds of the cluster that have lost their tag, unless a container or an archive has them. `is_chosen` gets
+/// the names of a build by its digest.
+async fn erase_earlier_builds(ctx: &Context, is_chosen: impl Fn(&[Reference]) -> bool) -> Result<(), Refusal> {
     let store = Store::new(ctx.cri.channel());
     let containers = ctx.cri.containers(&StringMap::new()).await.map_err(Refusal::failed)?;
     let mut kept = pinned(ctx);
@@ -111,10 +128,10 @@ pub(super) async fn erase_earlier_builds(ctx: &Context, names: &[String]) -> Res
     for image in ctx.cri.images().await.map_err(Refusal::failed)? {
         let is_kept =
             !image.repo_tags.is_empty() || image.repo_digests.iter().chain([&image.id]).any(|it| kept.contains(it));
-        let mut is_earlier_build = !is_kept && !image.repo_digests.is_empty();
-        for build in image.repo_digests.iter().map(|name| Reference::parse(name)) {
+        let builds = Vec::from_iter(image.repo_digests.iter().map(|name| Reference::parse(name)));
+        let mut is_earlier_build = !is_kept && !builds.is_empty() && is_chosen(&builds);
+        for build in &builds {
             is_earlier_build = is_earlier_build
-                && names.iter().any(|name| build.shares_repository(name))
                 && blobs::has_label(&store, build.digest().unwrap_or_default(), blobs::SHARED_LABEL).await?;
         }
         if is_earlier_build {

@@ -13,7 +13,7 @@ use super::api::{CLUSTER_IMAGE, Image, Refusal, object_name};
 use super::holding;
 use crate::containerd::store::Store;
 use crate::images::context::Context;
-use crate::images::folder::{IMPORTED, pinned};
+use crate::images::folder::{IMPORTED, LOOK_AGAIN, pinned};
 use crate::images::naming::unrecorded;
 use crate::images::reference::Reference;
 use skiff_base::backoff::Backoff;
@@ -121,10 +121,8 @@ pub(super) async fn remove(ctx: &Context, image: &Image) -> Result<(), Refusal> 
         return Ok(());
     }
     holding::release_except(ctx, &image.name, None).await?;
-    holding::erase_earlier_builds(ctx, std::slice::from_ref(&image.name)).await?;
-    // An archive in the node's image directory may have the same image.
-    let is_pinned = pinned(ctx).contains(&image.name);
-    let Some(present) = holding::named(ctx, image).await?.filter(|_| !is_pinned) else { return Ok(()) };
+    holding::erase_builds_of(ctx, &image.name).await?;
+    let Some(present) = holding::named(ctx, image).await? else { return Ok(()) };
 
     let name = Reference::parse(&image.name);
     let has_other_names = present.repo_tags.iter().any(|tag| *tag != image.name)
@@ -136,6 +134,11 @@ pub(super) async fn remove(ctx: &Context, image: &Image) -> Result<(), Refusal> 
         ctx.cri.remove_image(by_id).await.map_err(Refusal::failed)?;
     }
     IMPORTED.notify_one();
+
+    // An archive in the node's image directory gets the name back, for its own build.
+    if pinned(ctx).contains(&image.name) {
+        LOOK_AGAIN.notify_one();
+    }
     Ok(())
 }
 
