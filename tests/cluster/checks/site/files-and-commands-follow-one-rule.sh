@@ -21,6 +21,7 @@ is "the local setting" '.*n1 differs from n2 in --event-ttl,.*' "$(problems | gr
 restart_with 2; config reset acme-email acme-directory acme-dns-hook >/dev/null; reports "the problems after the cure" Setting ''
 
 echo "mirrors: {a.test: {endpoint: ['http://198.18.0.254']}}" >$D/r.yaml; restart_with 2 "private-registry: $D/r.yaml"
+becomes "a named file" private-registry '.*configuration of n2.'
 rm $D/r.yaml; restart_with 2 "private-registry: $D/r.yaml"; sleep 3
 is "a named file that is missing at a start" '.*configuration of n2.' "$(setting private-registry)"
 
