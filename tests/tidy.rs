@@ -134,6 +134,7 @@ const PURE: &[&str] = &[
     "src/common/base/work_queue.rs",
     "src/common/failover/",
     "src/common/object/",
+    "src/common/replication/",
     "src/common/settings/",
     "src/common/resources/",
     "src/backup/snapshots/name.rs",

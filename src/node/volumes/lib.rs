@@ -64,6 +64,7 @@ use skiff_pod::downward::OnNode;
 use skiff_pod::sources;
 use skiff_pod::spec::{NodePod, Volume};
 
+pub use self::remote::drbd;
 pub use self::remote::pin::unpin_devices;
 
 /// Mounted volumes of a pod by name.

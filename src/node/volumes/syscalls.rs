@@ -18,6 +18,7 @@ const LOOP_CLR_FD: Opcode = 0x4C01;
 const LOOP_CONFIGURE: Opcode = 0x4C0A;
 const LOOP_CTL_GET_FREE: u16 = 0x4C82;
 const LO_FLAGS_READ_ONLY: u32 = 1;
+const LO_FLAGS_DIRECT_IO: u32 = 16;
 
 const FS_IOC_FSGETXATTR: Opcode = opcode::read::<FsXattr>(b'X', 31);
 const FS_IOC_FSSETXATTR: Opcode = opcode::write::<FsXattr>(b'X', 32);
@@ -26,6 +27,14 @@ const FS_XFLAG_PROJINHERIT: u32 = 0x200;
 /// `QCMD(Q_SETQUOTA, PRJQUOTA)`
 const SET_PROJECT_QUOTA: libc::c_int = 0x8000_0802_u32.cast_signed();
 const QUOTA_BLOCK_BYTES: u64 = 1024;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LoopUse {
+    /// The device is read-only.
+    Pin { offset: u64 },
+    /// The device bypasses the page cache.
+    Disk,
+}
 
 /// `loop_config` with its `loop_info64`. What begins with `_` stays zero.
 #[repr(C)]
@@ -59,10 +68,13 @@ pub fn free_loop_number(control: &File) -> io::Result<i32> {
     Ok(Errno::result(number)?)
 }
 
-/// Attaches `backing` read-only, in one step. Fails with `EBUSY` if the loop device is taken.
-pub fn attach_loop(device: &File, backing: &File, offset: u64) -> io::Result<()> {
+/// Attaches `backing` in one step. Fails with `EBUSY` if the loop device is taken.
+pub fn attach_loop(device: &File, backing: &File, purpose: LoopUse) -> io::Result<()> {
     let fd = backing.as_raw_fd().cast_unsigned();
-    let config = LoopConfig { fd, offset, flags: LO_FLAGS_READ_ONLY, ..LoopConfig::default() };
+    let config = match purpose {
+        LoopUse::Pin { offset } => LoopConfig { fd, offset, flags: LO_FLAGS_READ_ONLY, ..LoopConfig::default() },
+        LoopUse::Disk => LoopConfig { fd, flags: LO_FLAGS_DIRECT_IO, ..LoopConfig::default() },
+    };
 
     // SAFETY: the kernel reads a `loop_config`.
     let result = unsafe { ioctl(device, Setter::<LOOP_CONFIGURE, LoopConfig>::new(config)) };

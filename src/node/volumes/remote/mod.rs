@@ -4,8 +4,10 @@
 //! lock is held until the program has returned.
 
 pub mod device;
+pub mod drbd;
 mod grow;
 pub mod iscsi;
+mod loop_device;
 pub mod nfs;
 pub mod pin;
 mod sharing;

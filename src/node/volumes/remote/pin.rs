@@ -10,22 +10,17 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use nix::libc::{EBUSY, ENXIO};
+use nix::libc::ENXIO;
 use sha2::{Digest, Sha256};
 
-use super::tools;
-use crate::syscalls;
+use super::loop_device;
+use crate::syscalls::{self, LoopUse};
 use crate::volume_dir::if_exists;
 use crate::wanted::DEVICES_DIR;
 
 const BLOCK_DEVICES: &str = "/sys/block";
 const OFFSET_MIN: u64 = 1 << 62;
-const LOOP_CONTROL: &str = "/dev/loop-control";
-const MODPROBE_TIMEOUT: Duration = Duration::from_secs(60);
-const ATTEMPTS_MAX: u32 = 100;
-const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// Pins the device at `link`, which is `UID/volumeDevices/PLUGIN/NAME`. Idempotent.
 pub fn hold(link: &Path) -> io::Result<()> {
@@ -37,21 +32,7 @@ pub fn hold(link: &Path) -> io::Result<()> {
     // Opened through a driver's bind mount, it would keep the driver from unmounting that.
     let device = node_in_dev(meta.rdev()).unwrap_or_else(|| link.to_owned());
     let backing = File::open(device)?;
-    let control = open_control()?;
-
-    // Others may take a free loop device first.
-    let mut attempts = 1;
-    loop {
-        let number = syscalls::free_loop_number(&control)?;
-        let pin = File::open(format!("/dev/loop{number}"));
-        match pin.and_then(|pin| syscalls::attach_loop(&pin, &backing, offset_of(link))) {
-            Err(error) if attempts < ATTEMPTS_MAX && matches!(error.raw_os_error(), Some(EBUSY | ENXIO)) => {
-                attempts += 1
-            }
-            result => return result,
-        }
-        std::thread::sleep(ATTEMPT_PAUSE);
-    }
+    loop_device::attach(&backing, LoopUse::Pin { offset: offset_of(link) }).map(drop)
 }
 
 /// Releases the devices whose links are in `dir`, the `volumeDevices` of a pod. Idempotent.
@@ -83,16 +64,6 @@ fn release(link: &Path) -> io::Result<()> {
 fn links_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let each: io::Result<Vec<_>> = entries(dir)?.iter().map(|plugin| entries(plugin)).collect();
     Ok(each?.concat())
-}
-
-fn open_control() -> io::Result<File> {
-    // Without udev, the file appears only with the module. If that is missing too, the error below says so.
-    if !Path::new(LOOP_CONTROL).exists() {
-        let _ = tools::run("modprobe", &["loop"], Some(MODPROBE_TIMEOUT));
-    }
-    File::open(LOOP_CONTROL).map_err(|error| {
-        io::Error::new(error.kind(), format!("cannot open {LOOP_CONTROL}, which needs CONFIG_BLK_DEV_LOOP: {error}"))
-    })
 }
 
 /// It does not depend on the kubelet's directory, which has several names.

@@ -15,13 +15,16 @@ use crate::volume_dir::{id_of, if_exists};
 use skiff_cri::paths::{find_program, search_path};
 
 /// Of a program's output in an Event.
-const OUTPUT_BYTES_MAX: u64 = 1024;
+const MESSAGE_BYTES_MAX: u64 = 1024;
+/// The state of a thousand DRBD resources is less than this.
+const OUTPUT_BYTES_MAX: u64 = 4 << 20;
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 /// The package that has a program, on the usual distributions.
 const PACKAGES: &[(&str, &str)] = &[
     ("mount.nfs", "nfs-common (Debian, Ubuntu) or nfs-utils"),
     ("iscsiadm", "open-iscsi or iscsi-initiator-utils"),
+    ("drbd", "drbd-utils"),
     ("blkid", "util-linux or blkid"),
     ("mount", "mount or util-linux"),
     ("mkfs.ext", "e2fsprogs"),
@@ -149,7 +152,8 @@ fn run_with(
     let status = command.spawn().and_then(|child| wait(child, timeout)).map_err(failed)?;
 
     let mut bytes = Vec::new();
-    log.rewind().and_then(|()| log.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)).map_err(failed)?;
+    let limit = if status.is_some_and(|status| status.success()) { OUTPUT_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+    log.rewind().and_then(|()| log.take(limit).read_to_end(&mut bytes)).map_err(failed)?;
     let output = String::from_utf8_lossy(&bytes).trim().to_owned();
     let program = program.to_owned();
     match status {

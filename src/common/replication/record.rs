@@ -1,0 +1,194 @@
+//! The record of a volume in the store, and the changes that each party may make to it.
+
+use serde::{Deserialize, Serialize};
+
+/// A random ID that a copy keeps from its creation to its erasure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CopyId(pub u64);
+
+/// A random ID that lasts for as long as DRBD has a copy's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachmentId(pub u64);
+
+/// Names a pair of attachments. It is part of DRBD's shared secret, so no other pair can connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkId(pub u64);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// The incarnation of the cluster that has written the record.
+    pub incarnation: String,
+    pub stage: Stage,
+    pub owner: Replica,
+    pub standby: Replica,
+    /// A disk has failed, and may have dropped writes from its cache that DRBD counts as stored.
+    pub needs_full_resync: bool,
+}
+
+/// Says what is known to have all acknowledged writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The owner's copy has them, also after a reboot, because it has no link. The owner goes on to `Joining`.
+    Alone,
+    /// The owner's attachment has them, while the standby catches up. The owner goes on to `Paired`, or back to `Alone`.
+    Joining,
+    /// Both attachments have them. The owner acknowledges nothing without the link, so either node may claim `Alone`.
+    Paired,
+    /// One of the copies has them, and nobody writes. The node that DRBD prefers goes on to `Joining`.
+    Meeting,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seat {
+    Owner,
+    Standby,
+}
+
+/// What the record says of one copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replica {
+    pub id: CopyId,
+    pub origin: Origin,
+    /// The attachment that the node has announced.
+    pub attachment: Option<AttachmentId>,
+    /// The copy's note has at least this stamp. It is zero until the copy has been created.
+    pub stamp: u64,
+}
+
+/// What a copy contains when it is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// Zeros, as the first copies of a new volume do. They have this generation identifier in common.
+    Zeros { generation: u64 },
+    /// Nothing that counts, so DRBD sends it the whole volume.
+    Blank,
+}
+
+impl Seat {
+    pub fn other(self) -> Self {
+        match self {
+            Self::Owner => Self::Standby,
+            Self::Standby => Self::Owner,
+        }
+    }
+}
+
+impl Replica {
+    pub fn new(id: CopyId, origin: Origin) -> Self {
+        Self { id, origin, attachment: None, stamp: 0 }
+    }
+
+    fn withdrawn(self) -> Self {
+        Self { attachment: None, ..self }
+    }
+}
+
+impl Record {
+    /// The record of a new volume. `generation` is random.
+    pub fn new(incarnation: String, [owner, standby]: [CopyId; 2], generation: u64) -> Self {
+        let origin = Origin::Zeros { generation };
+        Self {
+            incarnation,
+            stage: Stage::Alone,
+            owner: Replica::new(owner, origin),
+            standby: Replica::new(standby, origin),
+            needs_full_resync: false,
+        }
+    }
+
+    /// Returns `None` for a copy that has been replaced.
+    pub fn seat_of(&self, copy: CopyId) -> Option<Seat> {
+        [Seat::Owner, Seat::Standby].into_iter().find(|seat| self.at(*seat).id == copy)
+    }
+
+    pub fn at(&self, seat: Seat) -> Replica {
+        match seat {
+            Seat::Owner => self.owner,
+            Seat::Standby => self.standby,
+        }
+    }
+
+    pub fn opposite(&self, seat: Seat) -> Replica {
+        self.at(seat.other())
+    }
+
+    /// The link that may exist now.
+    pub fn link(&self) -> Option<LinkId> {
+        let link = LinkId(self.owner.attachment?.0 ^ self.standby.attachment?.0);
+        (self.stage != Stage::Alone).then_some(link)
+    }
+
+    /// Whether the attachment that is announced at `seat` may claim `Alone`.
+    pub fn vouches_for(&self, seat: Seat) -> bool {
+        match self.stage {
+            Stage::Paired => true,
+            Stage::Joining => seat == Seat::Owner,
+            Stage::Alone | Stage::Meeting => false,
+        }
+    }
+
+    /// The leader's change: gives the volume a new standby. Returns `None` while the present standby may have the only
+    /// copy of a write.
+    pub fn with_new_standby(&self, incarnation: &str, id: CopyId) -> Option<Self> {
+        let is_dispensable = self.stage == Stage::Alone && self.incarnation == incarnation;
+        is_dispensable.then(|| Self { standby: Replica::new(id, Origin::Blank), ..self.clone() })
+    }
+
+    /// A person's change: goes on with the copy at `seat`, whatever it lacks. The other copy leaves the record, so
+    /// nothing overwrites it.
+    pub fn with_choice(&self, incarnation: &str, seat: Seat, new_standby: CopyId) -> Self {
+        Self {
+            incarnation: incarnation.to_owned(),
+            stage: Stage::Alone,
+            // An image of the disk may be all that is left.
+            owner: Replica { stamp: 1, ..self.at(seat).withdrawn() },
+            standby: Replica::new(new_standby, Origin::Blank),
+            needs_full_resync: false,
+        }
+    }
+
+    /// Forgets all proofs, because the disks may be newer than this record.
+    pub(crate) fn voided(&self, incarnation: &str) -> Self {
+        Self {
+            incarnation: incarnation.to_owned(),
+            stage: Stage::Meeting,
+            owner: self.owner.withdrawn(),
+            standby: self.standby.withdrawn(),
+            // The snapshot cannot know of a later failure.
+            needs_full_resync: true,
+        }
+    }
+
+    /// Returns `None` if the record knows of a failed disk already.
+    pub(crate) fn with_failed_disk(&self) -> Option<Self> {
+        (!self.needs_full_resync).then(|| Self { needs_full_resync: true, ..self.clone() })
+    }
+
+    /// Takes back the attachment at `seat`, and with it the proof that it had.
+    pub(crate) fn withdrawn(&self, seat: Seat) -> Self {
+        let next = self.with(seat, self.at(seat).withdrawn());
+        match (self.stage, seat) {
+            (Stage::Paired, Seat::Owner) => next.led_by(Seat::Standby, Stage::Joining),
+            (Stage::Paired, Seat::Standby) => next.led_by(Seat::Owner, Stage::Joining),
+            (Stage::Joining, Seat::Owner) => next.led_by(Seat::Owner, Stage::Meeting),
+            (Stage::Joining, Seat::Standby) | (Stage::Alone | Stage::Meeting, _) => next,
+        }
+    }
+
+    /// The other node has to announce itself again, which shows that it lives.
+    pub(crate) fn claimed_by(&self, seat: Seat) -> Self {
+        Self { standby: self.opposite(seat).withdrawn(), ..self.led_by(seat, Stage::Alone) }
+    }
+
+    /// Makes the copy at `seat` the owner's.
+    pub(crate) fn led_by(&self, seat: Seat, stage: Stage) -> Self {
+        Self { stage, owner: self.at(seat), standby: self.opposite(seat), ..self.clone() }
+    }
+
+    pub(crate) fn with(&self, seat: Seat, replica: Replica) -> Self {
+        match seat {
+            Seat::Owner => Self { owner: replica, ..self.clone() },
+            Seat::Standby => Self { standby: replica, ..self.clone() },
+        }
+    }
+}
