@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 
 use crate::machine::Machine;
 use skiff_replication::local::{Device, Link, Replication};
-use skiff_replication_sim::drbd::{Event, Kernels, Operation};
+use skiff_replication_sim::drbd::{Blocks, Event, Kernels, Operation};
 use skiff_replication_sim::faults::{Fault, PASSING};
 use skiff_replication_sim::world::World;
 
@@ -21,10 +21,13 @@ pub struct Coverage {
     pub operations: u32,
     /// The states of a resource that were compared, without their IDs.
     pub states: BTreeSet<String>,
+    /// These writes of the present run were suspended. DRBD may or may not have sent them before.
+    suspended: Blocks,
 }
 
 pub fn run(seed: u64, machines: &mut [Machine], coverage: &mut Coverage) -> Result<()> {
     machines.iter_mut().try_for_each(Machine::reset)?;
+    coverage.suspended.clear();
     let mut failure = None;
     let mut count = 0_u32;
     let mut mirror = |at: usize, operation: Operation, is_success: bool, kernels: &mut Kernels| {
@@ -61,6 +64,11 @@ fn repeat(
     coverage.operations += 1;
 
     kernels.settle(Some(Event::FinishResync));
+    if let Operation::Write(block) = operation
+        && kernels.machines[at].is_writing()
+    {
+        coverage.suspended.insert(block);
+    }
     agree(machines, kernels, coverage)
 }
 
@@ -102,7 +110,9 @@ fn agree(machines: &mut [Machine], kernels: &Kernels, coverage: &mut Coverage) -
 
     for (at, (real, imitated)) in machines.iter().zip(&kernels.machines).enumerate() {
         if let Some(image) = imitated.image.as_ref().filter(|_| !imitated.is_disk_failing) {
-            ensure!(real.blocks()? == image.blocks, "machine {at} has {:?}, not {:?}", real.blocks()?, image.blocks);
+            let found = real.blocks()?;
+            let differences = &found ^ &image.blocks;
+            ensure!(differences.is_subset(&coverage.suspended), "machine {at} has {found:?}, not {:?}", image.blocks);
         }
     }
     Ok(())

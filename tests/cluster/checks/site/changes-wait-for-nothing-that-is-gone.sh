@@ -8,6 +8,7 @@ for place in a b; do
 done
 
 runtime() { local p; for p in $(descendants $(pid)); do grep -qsx containerd /proc/$p/comm && echo $p; done; }
+is_replaced() { [ -n "$(runtime)" ] && [ "$(runtime)" != "$old" ]; }
 pod p; running pod/p
 for websockets in true false; do
   KUBECTL_REMOTE_COMMAND_WEBSOCKETS=$websockets on 0 sh -c 'echo $$ >"$0"; exec kubectl --kubeconfig "$1" exec -i p -- sh -c "echo begun; sleep 1d"' \
@@ -17,7 +18,7 @@ for websockets in true false; do
 
   old=$(runtime); echo "configs: {a.test: {auth: {username: u, password: pw-$websockets}}}" >$D/registries.yaml
   config set private-registry=$D/registries.yaml >/dev/null
-  is "containerd is replaced, with WebSockets $websockets" yes "$(works '[ -n "$(runtime)" ] && [ "$(runtime)" != "$old" ]')"
+  is "containerd is replaced, with WebSockets $websockets" yes "$(works is_replaced)"
   within 60 k exec p -- true || broken "the pod does not answer"
 done
 tally

@@ -135,3 +135,27 @@ fn sector_of(note: Note) -> io::Result<Vec<u8>> {
     text.resize(SECTOR_BYTES as usize, b' ');
     Ok(text)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_has_a_note_is_not_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = CopyFiles { id: CopyId(1), dir: dir.path().join("copy"), bytes: 1 << 20 };
+        files.allocate().unwrap().write_all_at(b"left over", 0).unwrap();
+        let data = files.allocate().unwrap();
+        assert!(fs::read(files.data()).unwrap().iter().all(|byte| *byte == 0));
+
+        data.write_all_at(b"rows", 0).unwrap();
+        files.create_note(Note { stamp: 1_000, ..Note::first(CopyId(2)) }).unwrap();
+        files.write_note(Note::first(CopyId(3))).unwrap();
+        assert_eq!(files.note().unwrap(), Some(Note::first(CopyId(3))));
+        assert!(matches!(files.allocate(), Err(DrbdError::Exists(_))));
+
+        fs::write(files.note_path(), "damaged").unwrap();
+        assert!(files.allocate().is_err());
+        assert!(fs::read(files.data()).unwrap().starts_with(b"rows"));
+    }
+}
