@@ -8,7 +8,7 @@
 [[ ${1:-} =~ ^[0-9]+$ ]] || usage
 export SKIFF_VM_LEAN=1 SKIFF_VM_CPUS=1
 
-program=$(cd "$SOURCES" && cargo test --locked --package skiff-replication-sim --test real --no-run --message-format json |
+program=$(cd "$SOURCES" && cargo test --locked --workspace --test real --no-run --message-format json |
   jq -r 'select(.target.name == "real").executable')
 start 1 debian
 vm 1 unpack drbd-utils dmsetup
