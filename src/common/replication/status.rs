@@ -97,7 +97,8 @@ impl<'a> Status<'a> {
 
     fn link(&self, disk: Disk, settings: Settings<'_>) -> Result<Link, UnknownState> {
         let connection = self.field("connection", "connection");
-        if matches!(connection, "StandAlone" | "") {
+        // The settings are read later, and DRBD may have given the link up meanwhile.
+        if matches!(connection, "StandAlone" | "") || settings.addresses().is_none() {
             return Ok(Link::StandAlone);
         }
 
@@ -220,6 +221,9 @@ exists -";
             device_with("-\n", ""),
             Ok(Device { attachment, role, disk, is_armed: true, is_suspended: false, link })
         );
+
+        let events = EVENTS.replace("NAME", &resource_name(CopyId(1), attachment));
+        assert_eq!(Status::find(&events, CopyId(1)).unwrap().device(Settings("")).unwrap().link, Link::StandAlone);
 
         assert!(Status::find(EVENTS, CopyId(1)).is_none());
         assert!(minors(EVENTS).eq([0, 7]));
