@@ -53,6 +53,8 @@ pub struct Replica {
     pub attachment: Option<AttachmentId>,
     /// The copy's note has at least this stamp. It is zero until the copy has been created.
     pub stamp: u64,
+    /// This copy's disk was the first to fail since the last full resynchronization.
+    pub has_failed: bool,
 }
 
 /// What a copy contains when it is created.
@@ -75,7 +77,7 @@ impl Seat {
 
 impl Replica {
     pub fn new(id: CopyId, origin: Origin) -> Self {
-        Self { id, origin, attachment: None, stamp: 0 }
+        Self { id, origin, attachment: None, stamp: 0, has_failed: false }
     }
 
     fn withdrawn(self) -> Self {
@@ -159,9 +161,22 @@ impl Record {
         }
     }
 
-    /// Returns `None` if the record knows of a failed disk already.
-    pub(crate) fn with_failed_disk(&self) -> Option<Self> {
-        (!self.needs_full_resync).then(|| Self { needs_full_resync: true, ..self.clone() })
+    /// Returns `None` if the record knows of a failure already.
+    pub(crate) fn with_failed_disk(&self, seat: Seat) -> Option<Self> {
+        let is_first = !self.owner.has_failed && !self.standby.has_failed;
+        let marked = self.with(seat, Replica { has_failed: true, ..self.at(seat) });
+        is_first.then_some(Self { needs_full_resync: true, ..marked })
+    }
+
+    /// For the owner that has marked all blocks as changed.
+    pub(crate) fn without_failures(&self) -> Self {
+        let [owner, standby] = [self.owner, self.standby].map(|replica| Replica { has_failed: false, ..replica });
+        Self { owner, standby, needs_full_resync: false, ..self.clone() }
+    }
+
+    /// The copy that goes on when DRBD calls both equal.
+    pub(crate) fn preferred(&self) -> Seat {
+        if self.owner.has_failed { Seat::Standby } else { Seat::Owner }
     }
 
     /// Takes back the attachment at `seat`, and with it the proof that it had.

@@ -105,9 +105,12 @@ impl Situation {
 
         // Rule 12 comes first, because the kernel forgets a failure with the resource or the link.
         let is_degraded = matches!(device.link, Link::Connected(_, Replication::Degraded));
-        if (note.is_none() || device.disk == Disk::Failed || is_degraded)
-            && let Some(marked) = record.with_failed_disk()
-        {
+        let failed = if note.is_none() || device.disk == Disk::Failed {
+            Some(seat)
+        } else {
+            is_degraded.then_some(seat.other())
+        };
+        if let Some(marked) = failed.and_then(|failed| record.with_failed_disk(failed)) {
             return Step::Commit(marked);
         }
 
@@ -216,11 +219,7 @@ impl Attached<'_> {
         if self.note.partner != partner || self.note.sealed == Some(attachment) {
             return write(Note { partner, sealed: None, ..self.note });
         }
-        Step::Join {
-            record: Record { needs_full_resync: false, ..joining },
-            link,
-            is_full: self.record.needs_full_resync,
-        }
+        Step::Join { record: joining.without_failures(), link, is_full: self.record.needs_full_resync }
     }
 
     fn bring_standby_up_to_date(&self) -> Step {
@@ -280,11 +279,17 @@ impl Attached<'_> {
         if let Some(step) = self.reach() {
             return step;
         }
-        match (self.device.link, self.seat) {
-            (Link::Connected(_, Replication::Source), _) | (Link::Connected(_, Replication::InSync), Seat::Owner) => {
-                Step::Commit(self.stamped().led_by(self.seat, Stage::Joining))
-            }
-            (Link::Connected(..) | Link::Connecting(_) | Link::StandAlone, _) => Step::Rest(Condition::Waiting),
+        let leads = match self.device.link {
+            Link::Connected(_, Replication::Source) => true,
+            Link::Connected(_, Replication::InSync) => self.seat == self.record.preferred(),
+            Link::Connected(_, Replication::Target | Replication::Degraded)
+            | Link::Connecting(_)
+            | Link::StandAlone => false,
+        };
+        if leads {
+            Step::Commit(self.stamped().led_by(self.seat, Stage::Joining))
+        } else {
+            Step::Rest(Condition::Waiting)
         }
     }
 

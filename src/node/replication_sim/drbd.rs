@@ -71,6 +71,8 @@ struct Metadata {
     /// The state that the disk has when it is attached next.
     disk: Disk,
     was_primary: bool,
+    /// The current generation has a bit for the role.
+    is_primary: bool,
     was_connected: bool,
     /// With this, a complete disk is `UpToDate` as soon as it is attached.
     knew_peer_as_stale: bool,
@@ -320,6 +322,7 @@ impl Kernels {
         {
             resource.metadata.disk = resource.disk.min(Disk::Consistent);
             resource.metadata.was_primary = resource.role == Role::Primary || resource.has_crashed_as_primary;
+            resource.metadata.is_primary = resource.role == Role::Primary;
             resource.metadata.was_connected = resource.session.is_some();
             resource.metadata.knew_peer_as_stale = resource.knows_peer_as_stale();
             if !machine.is_disk_failing {
@@ -508,7 +511,12 @@ impl Kernels {
 
     fn handshake(&mut self, at: usize, peer: usize) {
         let Some(order) = self.compare(at, peer) else {
-            for at in [at, peer] {
+            // A primary without a disk refuses other data by itself, and its peer goes on trying.
+            let is_diskless = |at: &usize| {
+                self.machines[*at].device().is_some_and(|it| it.disk == Disk::Failed && it.role == Role::Primary)
+            };
+            let refusers = [at, peer].into_iter().find(is_diskless).map_or(vec![at, peer], |at| vec![at]);
+            for at in refusers {
                 self.resource(at).wanted_link = None;
                 self.resource(at).was_refused = true;
             }
@@ -667,7 +675,7 @@ impl Metadata {
     /// Only a change of these makes DRBD write at once, and so notice a failing disk.
     fn has_same_header(&self, other: &Self) -> bool {
         let header = |it: &Self| {
-            let flags = [it.was_primary, it.was_connected, it.knew_peer_as_stale];
+            let flags = [it.was_primary, it.is_primary, it.was_connected, it.knew_peer_as_stale];
             (it.generations.current, it.generations.bitmap, it.disk, it.needs_everything, flags)
         };
         header(self) == header(other)
@@ -684,6 +692,7 @@ impl Image {
             generations,
             disk,
             was_primary: false,
+            is_primary: false,
             was_connected: false,
             knew_peer_as_stale: false,
             bitmap: Blocks::new(),

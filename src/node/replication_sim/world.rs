@@ -161,7 +161,8 @@ impl<'a> World<'a> {
     pub(crate) fn commit(&mut self, revision: u64, record: Record) -> bool {
         let is_stored = revision == self.store.current.revision || self.lacks(Weakness::WritesIgnoreTheRevision);
         if is_stored {
-            if record.needs_full_resync && self.record().stage == Stage::Paired && self.mirror.is_none() {
+            let is_recorded = record.standby.has_failed && !self.record().standby.has_failed;
+            if is_recorded && self.record().stage == Stage::Paired && self.mirror.is_none() {
                 self.drop_cached_write();
             }
             self.store.current.record = record;
@@ -176,6 +177,8 @@ impl<'a> World<'a> {
         let [owner, standby] = [Seat::Owner, Seat::Standby].map(|seat| self.place_of(seat));
         let disks = [owner, standby].map(|at| self.kernels.machines[at].device().map(|device| device.disk));
         if disks == [Some(Disk::UpToDate), Some(Disk::Failed)] && self.is_serving(owner) {
+            // An earlier snapshot would forget the failure.
+            self.store.snapshot = None;
             self.kernels.machines[standby].image.iter_mut().for_each(|image| _ = image.blocks.pop_last());
         }
     }
