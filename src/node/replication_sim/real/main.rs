@@ -28,6 +28,8 @@ fn main() -> Result<()> {
             failed.push(seed);
         }
     }
+    // A suspended write would keep this process from ending.
+    machines.iter_mut().try_for_each(Machine::reset)?;
     ensure!(failed.is_empty(), "DRBD and its imitation differ for the seeds {failed:?}");
 
     coverage.states.iter().for_each(|state| println!("compared: {state}"));
