@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CopyId(pub u64);
 
-/// A random ID that lasts for as long as DRBD has a copy's disk.
+/// A random ID that lasts for as long as DRBD has a copy's disk, or for as long as a seal keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachmentId(pub u64);
 

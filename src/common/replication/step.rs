@@ -1,4 +1,4 @@
-//! Decides a node's next step for one copy. The node takes the step, looks again, and remembers nothing in between.
+//! Decides a node's next step for one copy. The node takes the step, and then looks again.
 
 use crate::local::{Device, Disk, Link, Note, Replication, Role};
 use crate::record::{AttachmentId, CopyId, LinkId, Origin, Record, Replica, Seat, Stage};

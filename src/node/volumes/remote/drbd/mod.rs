@@ -26,7 +26,7 @@ const MODULE_VERSION: &str = "/sys/module/drbd/version";
 const MINOR_MIN: u32 = 700_000;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
-/// A dead peer is noticed within 5 s, and one whose disk hangs within 10 s. Timeouts are in tenths of a second.
+/// These aim at a pause of writes below 10 s when the standby dies or hangs. Timeouts are in tenths of a second.
 const LINK_OPTIONS: &str = "--protocol=C --timeout=25 --ko-count=3 --ping-int=3 --ping-timeout=20 --connect-int=3 \
     --cram-hmac-alg=sha256";
 const ARMED: &str = "--fencing=resource-and-stonith";
