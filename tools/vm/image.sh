@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # image.sh SYSTEM DIR - makes the disk image, kernel, initrd and ssh key of an emulated machine in DIR. `vm.sh build` runs this.
 #
-#   debian    systemd, Debian's containerd, and servers for NFS and iSCSI
+#   debian    systemd, Debian's containerd, servers for NFS and iSCSI, and the tools of DRBD and the device mapper
 #   checks    systemd, and what the acceptance checks need
 #   aarch64   systemd on that processor, with restic and BusyBox
 #   selinux   systemd, with Debian's policy enforced
@@ -16,7 +16,7 @@ formats=/proc/sys/fs/binfmt_misc
 architecture=amd64 init=systemd
 packages=udev,iproute2,iputils-ping,procps,kmod,ca-certificates,curl,openssh-server,e2fsprogs
 case $system in
-debian) packages+=,containerd,runc,nftables,nfs-kernel-server,tgt,open-iscsi ;;
+debian) packages+=,containerd,runc,nftables,nfs-kernel-server,tgt,open-iscsi,drbd-utils,dmsetup ;;
 checks)
   packages+=,containerd,runc,crun,nftables,jq,openssl,python3,busybox-static,restic,rsync,attr,acl,xfsprogs,btrfs-progs,fdisk
   packages+=,python3-moto,python3-flask,python3-flask-cors,docker-registry,faketime,libcap2-bin,xz-utils ;;
