@@ -11,6 +11,18 @@ reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
 ---
+# These claims get a copy on two nodes, and so outlive either machine.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: replicated
+  annotations:
+    defaultVolumeType: local
+provisioner: volume.skiff.io/replicated
+reclaimPolicy: Delete
+volumeBindingMode: WaitForFirstConsumer
+allowVolumeExpansion: true
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -28,6 +40,9 @@ rules:
 - apiGroups: [snapshot.storage.k8s.io]
   resources: [volumesnapshotcontents]
   verbs: [create, delete, get, update]
+- apiGroups: [volume.skiff.io]
+  resources: [replicatedvolumes]
+  verbs: [create, get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -53,6 +68,9 @@ rules:
 - apiGroups: [volume.skiff.io]
   resources: [volumebackups/status, volumerestores/status, volumemoves/status]
   verbs: [get, patch, update]
+- apiGroups: [volume.skiff.io]
+  resources: [replicatedvolumes, replicatedvolumes/status]
+  verbs: [create, delete, get, update]
 - apiGroups: [""]
   resources: [persistentvolumes]
   verbs: [get, list, patch, update]
@@ -67,7 +85,7 @@ rules:
   verbs: [create]
 - apiGroups: [""]
   resources: [nodes]
-  verbs: [get, list]
+  verbs: [get, list, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

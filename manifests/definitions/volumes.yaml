@@ -1,5 +1,5 @@
 # Schemas of volume.skiff.io, in the format of src/control_plane/controllers/addons/definitions.rs.
-revision: 2
+revision: 3
 annotations: {}
 
 shared:
@@ -120,4 +120,37 @@ VolumeMove:
         nodePath: {type: string, maxLength: 4096, description: One of the target node's directories for volumes. Empty to have one chosen.}
         fromBackup: {type: boolean, description: 'Takes the data from a backup, since its node is gone or out of service.'}
         backupName: *backupName
+        replicated: {type: boolean, description: 'Makes the volume a replicated one, or a local one.'}
+        awayFrom: {type: string, maxLength: 253, description: Neither copy of a replicated volume stays on this node.}
     status: *relocationStatus
+
+ReplicatedVolume:
+  versions: [v1]
+  columns:
+  - {name: Claim, type: string, jsonPath: .spec.claim}
+  - {name: Stage, type: string, jsonPath: .status.record.stage}
+  - {name: Owner, type: string, jsonPath: .status.ownerNode}
+  - {name: Standby, type: string, jsonPath: .status.standbyNode}
+  - {name: Message, type: string, jsonPath: .status.message}
+  properties:
+    spec:
+      type: object
+      description: A file system with copies on two nodes. Deleting the object erases them once no PersistentVolume needs them.
+      properties:
+        volumeName: {type: string, description: 'The PersistentVolume that has its files, or is to get them.'}
+        claim: {type: string, description: The claim as NAMESPACE/NAME.}
+        storageClassName: {type: string}
+        nodePath: {type: string}
+        bytes: *bytes
+        firstNode: {type: string}
+        replaceAfterSeconds:
+          type: integer
+          minimum: 0
+          default: 600
+          description: Another node gets a new copy when the standby has been away for this long.
+        order: {type: object, x-kubernetes-preserve-unknown-fields: true, description: 'The claim, move or restore that waits for it.'}
+        retirement: {type: object, x-kubernetes-preserve-unknown-fields: true, description: It is erased when secondsLeft is 0.}
+    status:
+      type: object
+      description: Only skiff writes this. A change by hand can lose data.
+      x-kubernetes-preserve-unknown-fields: true

@@ -74,11 +74,11 @@ impl NodeBackend {
     async fn read(&self, call: Call) -> Result<Answer, Status> {
         let store = &self.0.api.store;
         // A disk that begins to hang, or a store that catches up, must not use up the lease of fail-over.
-        let is_renewal = skiff_failover::lease::is_renewal(&call);
+        let is_urgent = skiff_failover::lease::is_urgent(&call);
         let is_late = async {
             tokio::select! {
                 () = store.until_left_behind_is(true) => (),
-                () = tokio::time::sleep(RENEWAL_WAIT), if is_renewal => (),
+                () = tokio::time::sleep(RENEWAL_WAIT), if is_urgent => (),
             }
         };
         let of_leader = async {

@@ -31,6 +31,7 @@ use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::nft;
 use skiff_network::proxy;
+use skiff_network::replication::Links;
 use skiff_network::{KernelNames, PodNetwork, boundary, cleanup, firewall, overlay, policy};
 use skiff_object::User;
 use skiff_object::kind::NODE;
@@ -143,6 +144,13 @@ impl Setup {
             gateway: self.backup_gateway.clone(),
             gate,
             missing_directories,
+            links: Links::start(
+                scope,
+                self.node.name.clone(),
+                plan.names.clone(),
+                self.network.backend,
+                plan.nftables.clone(),
+            ),
         };
         let shutdown = skiff_kubelet::start(scope, self.kubelet(scope, problems), shared);
         let proxies = plan.proxies(&self.ips.borrow());

@@ -22,6 +22,7 @@ use skiff_runtime::images::cluster::api::CLUSTER_IMAGE;
 use skiff_site_settings::{Current, restarting};
 use skiff_upgrade as upgrade;
 use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::replicated::REPLICATED_VOLUME;
 
 /// Definitions, with the components that all have to be enabled for them.
 static DEFINITIONS: [(&[&Component], Definitions); 6] = [
@@ -51,7 +52,7 @@ static DEFINITIONS: [(&[&Component], Definitions); 6] = [
     (
         &[&LOCAL_STORAGE],
         Definitions {
-            kinds: &[&VOLUME_BACKUP, &VOLUME_RESTORE, &VOLUME_MOVE],
+            kinds: &[&VOLUME_BACKUP, &VOLUME_RESTORE, &VOLUME_MOVE, &REPLICATED_VOLUME],
             schemas: include_str!("../../manifests/definitions/volumes.yaml"),
         },
     ),

@@ -3,7 +3,7 @@
 use crate::problem::Problem;
 use crate::reader::{FAILURE_GRACE_SECS, Lookup, Reader, SLOW_GRACE_SECS, kubectl, mentions};
 use crate::selectors::selector_at;
-use skiff_object::kind::{PERSISTENT_VOLUME, STORAGE_CLASS};
+use skiff_object::kind::{CSI_DRIVER, PERSISTENT_VOLUME, STORAGE_CLASS};
 use skiff_object::{Kind, ObjectRef, Quantity, Tree, TreePath};
 
 pub static VOLUME_SNAPSHOT: Kind =
@@ -11,6 +11,7 @@ pub static VOLUME_SNAPSHOT: Kind =
 
 const REQUEST: &str = "spec.resources.requests.storage";
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+const LONGHORN_DRIVER: &str = "driver.longhorn.io";
 
 pub fn problem(reader: &Reader<'_>, claim: &ObjectRef) -> Option<Problem> {
     let age_secs = reader.age_secs(claim);
@@ -42,6 +43,13 @@ pub fn problem(reader: &Reader<'_>, claim: &ObjectRef) -> Option<Problem> {
         Lookup::Missing => !name.is_empty(),
         Lookup::Unknown => why.starts_with("storageclass") && why.ends_with("not found"),
     };
+    let is_for_longhorn = match class.found() {
+        Some(class) => reader.tree(class).text("provisioner") == LONGHORN_DRIVER,
+        None => is_missing && name == "longhorn",
+    };
+    if is_for_longhorn && matches!(reader.find(&CSI_DRIVER, "", LONGHORN_DRIVER), Lookup::Missing) {
+        return Some(without_longhorn(claim, name));
+    }
     if is_missing {
         let remedy = "For a new, empty volume, create the claim again with a class of `skiff kubectl get storageclass`. \
                       For existing data, it needs an available PersistentVolume of this class.";
@@ -65,6 +73,20 @@ pub fn problem(reader: &Reader<'_>, claim: &ObjectRef) -> Option<Problem> {
         "Check the provisioner of its StorageClass, or create a PersistentVolume that fits."
     };
     (is_due && age_secs >= SLOW_GRACE_SECS).then(|| Problem::new("ClaimUnbound", claim, &message, remedy))
+}
+
+fn without_longhorn(claim: &ObjectRef, class: &str) -> Problem {
+    let object = format!(
+        r#"{{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":{{"name":"{class}"}},"provisioner":"volume.skiff.io/replicated","volumeBindingMode":"WaitForFirstConsumer","allowVolumeExpansion":true}}"#
+    );
+    let remedy =
+        format!("To give such claims replicated volumes, run `echo '{object}' | skiff kubectl replace --force -f -`.");
+    Problem::new(
+        "LonghornMissing",
+        claim,
+        &format!("its StorageClass {class} is for Longhorn, which does not run"),
+        &remedy,
+    )
 }
 
 /// A volume that was probably meant for the claim, unless another one fits.

@@ -50,8 +50,8 @@ pub use problem::{Diagnosis, Problem};
 pub use reader::{Objects, Verdict};
 use reader::{Reader, mentions};
 use skiff_object::kind::{
-    API_SERVICE, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, CONFIG_MAP, CRON_JOB, CUSTOM_RESOURCE_DEFINITION, DAEMON_SET,
-    DEPLOYMENT, ENDPOINT_SLICE, EVENT, HORIZONTAL_POD_AUTOSCALER, INGRESS, INGRESS_CLASS, JOB,
+    API_SERVICE, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, CONFIG_MAP, CRON_JOB, CSI_DRIVER, CUSTOM_RESOURCE_DEFINITION,
+    DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, EVENT, HORIZONTAL_POD_AUTOSCALER, INGRESS, INGRESS_CLASS, JOB,
     MUTATING_WEBHOOK_CONFIGURATION, NAMESPACE, NETWORK_POLICY, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD,
     POD_DISRUPTION_BUDGET, REPLICA_SET, ROLE, ROLE_BINDING, SECRET, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET,
     STORAGE_CLASS, VALIDATING_WEBHOOK_CONFIGURATION,
@@ -111,7 +111,7 @@ enum Repetition {
 /// The kinds that a diagnosis reads. No result quotes a value of a Secret.
 pub fn kinds() -> impl Iterator<Item = &'static Kind> {
     let named = [&CLUSTER_ROLE, &ENDPOINT_SLICE, &INGRESS_CLASS, &ROLE, &SECRET, &SERVICE_ACCOUNT, &STORAGE_CLASS];
-    subjects().chain([&CONFIG_MAP, &EVENT]).chain(named)
+    subjects().chain([&CONFIG_MAP, &CSI_DRIVER, &EVENT]).chain(named)
 }
 
 /// The kinds that the diagnosis of a namespace looks for in the others, when something is not where it should be.

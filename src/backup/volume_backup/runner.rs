@@ -26,6 +26,7 @@ use skiff_base::work_queue::WorkQueue;
 use skiff_client::identity::Identity;
 use skiff_client::volumes::{Claim, Volume, local};
 use skiff_client::{Change, ObjectEvent, Snapshot};
+use skiff_controllers::local_path::placement::Placement;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::view::{PersistentVolumeClaim, Reference};
 use skiff_object::{Key, Status, Timestamp};
@@ -335,9 +336,11 @@ impl Runner<'_> {
         let provenance = record.provenance.clone().unwrap_or_else(|| {
             Provenance::next(identity.incarnation(), own.iter().map(|it| it.rank(start_time)), start_time)
         });
+        let snap = self.ctx.cache.snapshot();
         let job = BackupJob {
             id: id.clone(),
             path: place.path.clone(),
+            staging_path: claim.volume(&snap).and_then(|volume| Placement::staging_path(&snap, &volume)),
             namespace: claim.namespace().into(),
             claim_name: claim.name().into(),
             tags: catalog::tags(record, &id, &provenance),

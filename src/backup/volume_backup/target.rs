@@ -7,6 +7,7 @@ use skiff_object::view::Node;
 use skiff_volume_api::backups::HELD;
 use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::relocation::{self, Place};
+use skiff_volume_api::replicated::{self, ReplicatedVolume};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
@@ -20,6 +21,8 @@ pub enum Obstacle {
     Relocating,
     #[error("waiting for node {0}, which is gone, not ready or out of service")]
     NodeDown(String),
+    #[error("waiting until one node serves the replicated volume")]
+    Unserved,
     #[error("waiting for a valid local-path-config: {0}")]
     InvalidConfig(String),
 }
@@ -41,6 +44,13 @@ pub fn place(snap: &Snapshot, claim: &Claim, default_path: &str) -> Result<Place
     let is_relocating = records.is_none_or(|records| records.iter().any(|record| record.stage.is_active()));
     if is_relocating || volume.meta().annotation(HELD).is_some() {
         return Err(Obstacle::Relocating);
+    }
+
+    // A backup that has the volume open would hold up its handover.
+    let is_settled =
+        |it: ReplicatedVolume| it.status.is_served() && it.status.copies.iter().all(|copy| !copy.is_wanted);
+    if replicated::name_of(&volume).is_some() && !ReplicatedVolume::of(snap, &volume).is_some_and(is_settled) {
+        return Err(Obstacle::Unserved);
     }
 
     let placement = Placement::read(snap, default_path).map_err(Obstacle::InvalidConfig)?;

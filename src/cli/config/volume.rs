@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::flags::SnapshotSourceFlags;
 use super::status::Output;
@@ -13,7 +13,7 @@ use skiff_backup::repositories::Destination;
 
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// List local volumes, and directories that belong to none
+    /// List local and replicated volumes, and directories that belong to none
     List(ListFlags),
     /// List backups
     Backups(BackupsFlags),
@@ -23,6 +23,10 @@ pub enum VolumeCommand {
     Restore(RestoreFlags),
     /// Move volumes to another node, or to another disk of their node
     Move(MoveFlags),
+    /// Turn local volumes into replicated ones, or back; their pods are restarted
+    Convert(ConvertFlags),
+    /// Show what is known of the copies of a replicated volume that waits, and go on with one of them
+    Choose(ChooseFlags),
     /// Bring back a claim that was deleted during the last day, with its data
     Undelete(UndeleteFlags),
     /// Erase a backup
@@ -119,7 +123,7 @@ pub struct MoveFlags {
     /// One of the target node's directories for volumes [default: one that the storage class allows]
     #[arg(long, value_name = "DIR", requires = "to")]
     pub path: Option<String>,
-    /// All local volumes of this node
+    /// All local volumes of this node, and its copies of replicated ones
     #[arg(long, value_name = "NODE", conflicts_with = "claims")]
     pub all_from: Option<DnsName>,
     /// Take the data from backups, because the node is deleted or out of service
@@ -132,6 +136,39 @@ pub struct MoveFlags {
     pub confirm: YesFlag,
     #[command(flatten)]
     pub wait: WaitFlag,
+    #[command(flatten)]
+    pub api: ApiFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct ConvertFlags {
+    /// NAME or NAMESPACE/NAME of each claim
+    #[arg(value_name = "CLAIM", required = true)]
+    pub claims: Vec<String>,
+    /// What the volumes become
+    #[arg(long, value_name = "KIND")]
+    pub to: VolumeKind,
+    #[command(flatten)]
+    pub wait: WaitFlag,
+    #[command(flatten)]
+    pub api: ApiFlags,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum VolumeKind {
+    Replicated,
+    Local,
+}
+
+#[derive(Debug, Args)]
+pub struct ChooseFlags {
+    /// NAME or NAMESPACE/NAME of the claim
+    pub claim: String,
+    /// Node of the copy [default: the only running node with a whole copy]
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<DnsName>,
+    #[command(flatten)]
+    pub confirm: YesFlag,
     #[command(flatten)]
     pub api: ApiFlags,
 }

@@ -213,6 +213,10 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     if let Err(error) = skiff_volumes::unpin_devices(&paths.pods()) {
         say(format!("warning: cannot release the loop devices of raw block volumes: {error}; the next boot does"));
     }
+    // First, since the unmount of a suspended volume would hang.
+    if let Err(error) = skiff_volumes::replicated::detach_all(&paths) {
+        say(format!("warning: cannot detach a replicated volume: {}; the next boot does", ErrorChain(&error)));
+    }
     // Elsewhere in the data directory, only the user mounts: a disk for images, for example.
     let [temporary, probe] = ["tmpmounts", ".overlay-probe"].map(|name| paths.containerd.join(name));
     unmount_below(&[&paths.run, &paths.pods(), &paths.kubelet.join("plugins"), &temporary, &probe])?;
@@ -351,7 +355,8 @@ fn remove_tables(names: &KernelNames, data_dir: &Path) {
 
     let (services, policies) = (&names.table, &names.policy_table);
     let of_both = [services, &names.boundary_table].into_iter().flat_map(|table| [("ip", table), ("ip6", table)]);
-    for (family, table) in of_both.chain([("inet", policies), ("bridge", policies)]) {
+    for (family, table) in of_both.chain([("inet", policies), ("bridge", policies), ("inet", &names.replication_table)])
+    {
         // It fails for a table that does not exist. A version that was not unpacked completely does not start.
         let delete =
             |nft: &PathBuf| Command::new(nft).args(["delete", "table", family, table]).stderr(Stdio::null()).status();

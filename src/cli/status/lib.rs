@@ -22,6 +22,7 @@ mod problems;
 mod process;
 mod quotations;
 mod redact;
+mod replicated;
 mod report;
 mod serve;
 mod snapshots;

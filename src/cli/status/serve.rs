@@ -36,13 +36,16 @@ use skiff_config::alike::Alike;
 use skiff_config::components::TRAEFIK;
 use skiff_config::shared::{Area, Shared};
 use skiff_diagnosis::Diagnosis;
-use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
+use skiff_object::kind::{
+    LEASE, NODE, NODE_LEASE_NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS,
+};
 use skiff_object::view::Node;
 use skiff_object::{Kind, ObjectRef, Status, User};
 use skiff_recovery::drill;
 use skiff_site_settings::{Current, restarting};
 use skiff_store::{KeyRange, Role};
 use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::replicated::REPLICATED_VOLUME;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A disk that hangs must not hold up the report about it.
@@ -378,6 +381,8 @@ impl StatusServer {
             backups: self.all(&VOLUME_BACKUP),
             requests: [self.all(&VOLUME_MOVE), self.all(&VOLUME_RESTORE)].concat(),
             nodes: self.all(&NODE),
+            replicated: self.all(&REPLICATED_VOLUME),
+            classes: self.all(&STORAGE_CLASS),
         };
 
         let shared = self.shared();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
 use super::backups::{self, Completed};
+use super::replicated;
 use super::report::{Problem, Published};
 use super::sole_copies::{self, Backups};
 use skiff_client::ObjectView;
@@ -13,6 +14,7 @@ use skiff_client::volumes::{Claim, Volume};
 use skiff_object::view::Node;
 use skiff_object::{ObjectRef, Timestamp};
 use skiff_volume_api::backups::{RelocationPhase, VOLUME_MOVE, VolumeMove};
+use skiff_volume_api::replicated::name_of;
 
 const PROBLEMS_MAX: usize = 20;
 /// Nodes and tenants write messages.
@@ -28,6 +30,8 @@ pub struct Objects {
     /// VolumeMoves and VolumeRestores.
     pub requests: Vec<ObjectRef>,
     pub nodes: Vec<ObjectRef>,
+    pub replicated: Vec<ObjectRef>,
+    pub classes: Vec<ObjectRef>,
 }
 
 /// Reads every volume, so it may take long.
@@ -35,7 +39,7 @@ pub fn problems(objects: &Objects, backups: &Backups, now: Timestamp) -> Vec<Pro
     let volumes = objects.volumes.iter().filter_map(Volume::new);
     let volumes: Vec<Volume> =
         volumes.filter(|volume| path_of(volume).is_some() && volume.status.phase == "Bound").collect();
-    if volumes.is_empty() {
+    if volumes.is_empty() && objects.replicated.is_empty() {
         return Vec::new();
     }
     let nodes: HashMap<&str, &ObjectRef> = objects.nodes.iter().map(|node| (node.key().name(), node)).collect();
@@ -59,11 +63,12 @@ pub fn problems(objects: &Objects, backups: &Backups, now: Timestamp) -> Vec<Pro
             published.iter().any(|(node, it)| it.missing_directories.contains(&path) && is_reachable(volume, node));
         // The affinity of a migrated volume may name a host name that is not the node's name.
         let has_node = || in_service.iter().any(|node| is_reachable(volume, node));
-        if let Some(node) = named_node(volume).filter(|node| is_provisioned(volume) && is_lost(node) && !has_node()) {
+        let is_local = is_provisioned(volume) && name_of(volume).is_none();
+        if let Some(node) = named_node(volume).filter(|node| is_local && is_lost(node) && !has_node()) {
             let message = format!("the volume of claim {name} is on node {node}, which is gone or out of service");
             let remedy = format!("Bring the node back, or run `skiff volume move --all-from {node} --from-backup`.");
             own.push(Problem::error("VolumeLost", message, remedy));
-        } else if is_provisioned(volume) && is_missing {
+        } else if is_local && is_missing {
             let remedy = "Mount its disk, or run `skiff volume restore --missing`. If the volume was moved, first look for its \
                           old directory with `skiff volume list`.";
             own.push(Problem::error("VolumeLost", format!("the directory of claim {name} is missing"), remedy));
@@ -76,6 +81,7 @@ pub fn problems(objects: &Objects, backups: &Backups, now: Timestamp) -> Vec<Pro
         bound.extend(claim.map(|claim| (claim, volume)));
         found.extend(own.into_iter().map(|problem| problem.about("claim", &name)));
     }
+    found.extend(replicated::problems(objects, &bound, now));
     found.extend(of_requests(&objects.requests, now));
 
     if found.len() > PROBLEMS_MAX {

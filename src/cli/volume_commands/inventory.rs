@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use serde::Serialize;
 
 use super::api::{self, Api, Detail};
+use super::copies::Copies;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::{Claim, Volume};
 use skiff_config::volume::Named;
@@ -15,6 +16,7 @@ use skiff_object::{ObjectRef, Reason, Timestamp};
 use skiff_volume_api::backups::{BackupPhase, BackupState, BackupStatus, VOLUME_BACKUP, VolumeBackup};
 use skiff_volume_api::coverage::{Exclusion, is_ephemeral, is_local};
 use skiff_volume_api::newest::{FOREIGN, Flaw, Provenance, Rank};
+use skiff_volume_api::replicated::{ReplicatedVolume, name_in};
 
 pub const PARALLEL_NODES_MAX: usize = 16;
 
@@ -26,6 +28,7 @@ pub struct Inventory {
     pub unanswered_nodes: Vec<Unanswered>,
     /// All PersistentVolumes; `None` if the user may not list them.
     pub objects: Option<Vec<Volume>>,
+    pub copies: Copies,
 }
 
 /// A bound claim of the local provisioner.
@@ -37,6 +40,9 @@ pub struct LocalVolume {
     pub volume: String,
     /// Empty on a file system that all nodes share, or if it is unknown.
     pub node: String,
+    /// The other node of a replicated volume.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub standby_node: String,
     pub path: String,
     pub size_bytes: u64,
     pub used_bytes: Option<u64>,
@@ -80,19 +86,31 @@ impl Inventory {
 
         let claims: Vec<Claim> = claims.iter().filter_map(Claim::new).filter(Claim::is_bound).collect();
         let by_claim: HashMap<&str, &Volume> = objects.iter().flatten().map(|it| (it.claim_uid(), it)).collect();
-        let volumes = if objects.is_some() {
+        let mut volumes: Vec<LocalVolume> = if objects.is_some() {
             claims.iter().filter_map(|claim| LocalVolume::of(claim, by_claim.get(claim.uid())?)).collect()
         } else {
             let backups = backups(api, namespace).await?;
             claims.iter().filter_map(|claim| LocalVolume::of_tenant(claim, &backups)).collect()
         };
 
+        let copies = Copies::read(api).await?;
+        for volume in &mut volumes {
+            if let Some(replicated) = name_in(volume.path.as_ref()).and_then(|name| copies.find(name)) {
+                volume.node.clone_from(&replicated.status.owner_node);
+                volume.standby_node.clone_from(&replicated.status.standby_node);
+            }
+        }
+
         let excluded = claims.iter().filter_map(|claim| {
             let why = Exclusion::of(claim, by_claim.get(claim.uid()).copied())?;
             Some(Excluded { claim: Named { namespace: claim.namespace().into(), name: claim.name().into() }, why })
         });
         let excluded = excluded.collect();
-        Ok(Self { volumes, excluded, objects, unanswered_nodes: Vec::new() })
+        Ok(Self { volumes, excluded, objects, copies, unanswered_nodes: Vec::new() })
+    }
+
+    pub(crate) fn replicated(&self, volume: &LocalVolume) -> Option<&ReplicatedVolume> {
+        self.copies.find(name_in(volume.path.as_ref())?)
     }
 
     /// `None` if backups cover the claim.
@@ -114,6 +132,9 @@ impl Inventory {
         let mut paths = BTreeMap::<String, Vec<String>>::new();
         for volume in self.volumes.iter().filter(|volume| !volume.node.is_empty()) {
             paths.entry(volume.node.clone()).or_default().push(volume.path.clone());
+            if !volume.standby_node.is_empty() {
+                paths.entry(volume.standby_node.clone()).or_default();
+            }
         }
 
         let asking = paths.iter().map(|(node, paths)| async move { (node, api.inspect(node, paths, detail).await) });

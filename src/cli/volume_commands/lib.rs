@@ -4,6 +4,8 @@
 //! operation goes on without the command.
 
 mod api;
+mod choose;
+mod copies;
 mod ephemeral;
 mod inventory;
 mod list;
@@ -29,7 +31,8 @@ use skiff_admin::output::print;
 use skiff_client::identity::Identity;
 use skiff_config::values::DnsName;
 use skiff_config::volume::{
-    BackupFlags, ForgetFlags, MoveFlags, Named, RestoreFlags, VolumeCommand, WaitFlag, YesFlag,
+    BackupFlags, ConvertFlags, ForgetFlags, MoveFlags, Named, RestoreFlags, VolumeCommand, VolumeKind, WaitFlag,
+    YesFlag,
 };
 use skiff_object::PatchKind;
 use skiff_object::kind::CONFIG_MAP;
@@ -38,6 +41,7 @@ use skiff_object::tree::json;
 use skiff_volume_api::backups::{MoveSpec, RestoreSpec, VOLUME_BACKUP};
 use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::newest::DEFAULT_BACKUP;
+use skiff_volume_api::replicated::STAYS_LOCAL;
 
 const FORGET_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -48,6 +52,8 @@ pub async fn run(command: VolumeCommand) -> Result<()> {
         VolumeCommand::Backup(flags) => back_up(flags).await,
         VolumeCommand::Restore(flags) => restore(flags).await,
         VolumeCommand::Move(flags) => move_volumes(flags).await,
+        VolumeCommand::Convert(flags) => convert(flags).await,
+        VolumeCommand::Choose(flags) => choose::run(flags).await,
         VolumeCommand::Undelete(flags) => undelete::run(flags).await,
         VolumeCommand::Forget(flags) => forget(flags).await,
         VolumeCommand::ResticEnv(flags) => restic_env::run(*flags).await,
@@ -106,9 +112,13 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
     ensure!(flags.backup.is_none() || claims.len() == 1, "--backup is for one claim");
     check_claims(&api, &claims).await?;
 
+    let mut standbys = Vec::new();
     if let Some(DnsName(node)) = &flags.all_from {
         let inventory = Inventory::read(&api, flags.api.scope()).await?;
         inventory.require_volumes()?;
+        // A lost standby is replaced without a request.
+        let has_standby_there = |volume: &&LocalVolume| volume.standby_node == *node && !flags.from_backup;
+        standbys.extend(inventory.volumes.iter().filter(has_standby_there).map(LocalVolume::named));
         for volume in inventory.on(node) {
             if volume.is_ephemeral {
                 print(format!("{}: not moved: {}\n", volume.named(), Exclusion::Ephemeral))?;
@@ -125,9 +135,12 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
         node_path: flags.path.clone().unwrap_or_default(),
         from_backup: flags.from_backup,
         backup_name: or_empty(flags.backup.as_ref()),
+        away_from: or_empty(flags.all_from.as_ref().filter(|_| !flags.from_backup)),
         ..MoveSpec::default()
     };
-    let mut requests = Vec::new();
+    // Their pods stay where they are.
+    let of_standby = MoveSpec { away_from: spec.away_from.clone(), ..MoveSpec::default() };
+    let mut requests = Vec::from_iter(standbys.iter().map(|claim| Request::moving(claim, of_standby.clone())));
     for claim in &claims {
         let mut spec = spec.clone();
         let mut flag = None;
@@ -141,6 +154,23 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
         confirm("What was written after a backup is missing on the new node.", &flags.confirm)?;
     }
     execute(&api, requests, &flags.wait).await
+}
+
+async fn convert(flags: ConvertFlags) -> Result<()> {
+    let api = Api::connect(&flags.api.kubeconfig).await?;
+    let claims = flags.claims.iter().map(|text| flags.api.named(text)).collect::<Result<Vec<_>>>()?;
+    check_claims(&api, &claims).await?;
+
+    let is_replicated = flags.to == VolumeKind::Replicated;
+    let mark =
+        json!({"metadata": {"annotations": {STAYS_LOCAL: if is_replicated { json!(null) } else { json!("true") }}}});
+    for claim in &claims {
+        let key = PERSISTENT_VOLUME_CLAIM.key(&claim.namespace, &claim.name);
+        api.client.patch(&PERSISTENT_VOLUME_CLAIM, &key, "", PatchKind::Merge, &mark).await?;
+    }
+
+    let spec = MoveSpec { replicated: Some(is_replicated), ..MoveSpec::default() };
+    execute(&api, claims.iter().map(|claim| Request::moving(claim, spec.clone())).collect(), &flags.wait).await
 }
 
 async fn forget(flags: ForgetFlags) -> Result<()> {

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::api::{self, Api, Detail};
 use super::inventory::{self, Backup, Excluded, Inventory, LocalVolume, PARALLEL_NODES_MAX, Unanswered};
 use super::text::{self, age, plain};
-use super::undelete;
+use super::{copies, undelete};
 use skiff_admin::output::print;
 use skiff_admin::sizes::bytes;
 use skiff_admin::table::table;
@@ -24,6 +24,7 @@ use skiff_object::time::human_duration;
 use skiff_object::{Options, Reason, TreePath};
 use skiff_volume_api::mirror::{self, Action, DeletedVolume, OldDirectory, Request};
 use skiff_volume_api::relocation::{kept_directories, records};
+use skiff_volume_api::replicated::{COPIES_DIR, Fate, Replica, ReplicatedVolume, name_in};
 
 const DEFAULT_DIR: &str = "/var/lib/skiff/storage";
 const OLD_DIRECTORY_HELP: &str = "
@@ -73,11 +74,14 @@ pub async fn volumes(flags: ListFlags) -> Result<()> {
     };
 
     let Inventory { volumes, excluded, unanswered_nodes, .. } = &inventory;
+    let replicated = volumes.iter().filter_map(|volume| inventory.replicated(volume));
+    let replicated = Vec::from_iter(replicated.map(|volume| inventory.copies.row(volume)));
     if matches!(flags.output, Output::Json) {
         let describe = |it: &Excluded| json!({"namespace": it.claim.namespace, "claim": it.claim.name, "reason": it.why.to_string()});
         let excluded: Vec<_> = excluded.iter().map(describe).collect();
         let all = json!({
-            "volumes": volumes, "notBackedUp": excluded, "orphans": orphans, "unansweredNodes": unanswered_nodes,
+            "volumes": volumes, "replicated": replicated, "notBackedUp": excluded, "orphans": orphans,
+            "unansweredNodes": unanswered_nodes,
         });
         return print(format!("{all:#}\n"));
     }
@@ -95,6 +99,10 @@ pub async fn volumes(flags: ListFlags) -> Result<()> {
             }),
         ],
     );
+    if !replicated.is_empty() {
+        out += "\nReplicated volumes:\n";
+        out += &copies::rows_as_text(&replicated);
+    }
     if !excluded.is_empty() {
         out += "\n";
         out += &text::excluded(excluded);
@@ -137,7 +145,13 @@ pub async fn backups(flags: BackupsFlags) -> Result<()> {
 
 async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan>> {
     let Some(objects) = &inventory.objects else { return Ok(Vec::new()) };
-    let known = Known::of(objects);
+    let mut known = Known::of(objects);
+    let mut orphans = Vec::new();
+    for volume in &inventory.copies.volumes {
+        let is_used = known.used.iter().any(|(_, path)| name_in(path.as_ref()) == Some(volume.name()));
+        orphans.extend(volume.status.copies.iter().filter_map(|copy| Orphan::of_copy(volume, copy, is_used)));
+        known.used.extend(volume.status.copies.iter().map(|copy| (copy.node.clone(), copy.path.clone())));
+    }
     let nodes = match api.list(&NODE, "").await {
         Err(status) if status.is(Reason::Forbidden) => return Ok(Vec::new()),
         nodes => nodes.context("cannot list the nodes")?,
@@ -145,11 +159,13 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
 
     // Only the servers know all configured directories. What the leader has reported names those without a volume.
     let mut paths = reported_paths(api).await;
-    paths.extend(inventory.volumes.iter().map(|volume| volume.path.clone()));
+    paths
+        .extend(inventory.volumes.iter().map(|volume| volume.path.clone()).filter(|it| name_in(it.as_ref()).is_none()));
     paths.extend(known.kept.iter().filter_map(|(place, _)| Some(place.split_once(':')?.1.to_owned())));
     let parents = paths.iter().filter_map(|path| Path::new(path).parent()?.to_str());
     let dirs: BTreeSet<&str> = parents.chain([DEFAULT_DIR]).collect();
-    let dirs: Vec<String> = dirs.into_iter().map(str::to_owned).collect();
+    let dirs: Vec<String> =
+        dirs.into_iter().map(str::to_owned).chain([format!("{DEFAULT_DIR}/{COPIES_DIR}")]).collect();
     let dirs = dirs.as_slice();
 
     let mut names: Vec<&str> = nodes.iter().map(|node| node.key().name()).collect();
@@ -160,7 +176,6 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
     });
     let mut answers = futures_util::stream::iter(asking).buffered(PARALLEL_NODES_MAX);
 
-    let mut orphans = Vec::new();
     while let Some((node, answer, deleted)) = answers.next().await {
         orphans.extend(deleted.iter().map(|deleted| Orphan::of_deleted(node, deleted)));
         match answer {
@@ -174,6 +189,7 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
         }
     }
     orphans.sort_by(|a, b| (&a.node, &a.path).cmp(&(&b.node, &b.path)));
+    orphans.dedup();
     Ok(orphans)
 }
 
@@ -197,10 +213,31 @@ impl Orphan {
     fn of_deleted(node: &str, deleted: &DeletedVolume) -> Self {
         let OldDirectory { bytes: size, seconds_left, .. } = deleted.directory;
         let left = human_duration(i64::try_from(seconds_left).unwrap_or_default());
-        let claim = undelete::claim_of(deleted);
+        let claim = undelete::claim_of(&deleted.volume);
         let note = format!("{}, erased in {left}; to get it back: skiff volume undelete {claim}", bytes(size));
         let path = deleted.directory.plain_path();
         Self { node: node.into(), path, note, is_old: false, seconds_left: Some(seconds_left) }
+    }
+
+    /// `is_used` says whether a PersistentVolume has `volume`.
+    fn of_copy(volume: &ReplicatedVolume, copy: &Replica, is_used: bool) -> Option<Self> {
+        let claim = &volume.spec.claim;
+        let retirement = volume.spec.retirement.as_ref().filter(|_| copy.fate == Fate::Current);
+        let fate = match (copy.fate, retirement) {
+            (Fate::Kept, _) => "it was not chosen, and stays until you remove it".into(),
+            (Fate::Replaced, _) => "erased when the volume has two current copies".into(),
+            (Fate::Erased, _) => "erased when its node runs".into(),
+            (Fate::Current, Some(it)) => {
+                let left = human_duration(i64::try_from(it.seconds_left).unwrap_or_default());
+                let undelete = it.volume.as_ref().map(|_| format!("; to get it back: skiff volume undelete {claim}"));
+                format!("erased in {left}{}", undelete.unwrap_or_default())
+            }
+            (Fate::Current, None) if is_used || volume.spec.order.is_some() => return None,
+            (Fate::Current, None) => format!("to erase it: skiff kubectl delete replicatedvolume {}", volume.name()),
+        };
+        let (node, path) = (copy.node.clone(), copy.path.clone());
+        let note = format!("copy of {claim}, {}: {fate}", bytes(volume.status.bytes));
+        Some(Self { node, path, note, is_old: false, seconds_left: retirement.map(|it| it.seconds_left) })
     }
 }
 

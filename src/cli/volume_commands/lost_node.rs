@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use http::Method;
 
 use super::api::{Api, POLL_INTERVAL};
-use super::inventory::{self, Inventory};
+use super::inventory::{self, Inventory, LocalVolume};
 use super::operation::{self, Request};
 use super::{announce_source, confirm, liveness, site, text};
 use skiff_admin::output::print;
@@ -21,6 +21,7 @@ use skiff_object::tree::json;
 use skiff_object::view::{Node, OUT_OF_SERVICE_TAINT};
 use skiff_object::{ObjectRef, Reason, TreePath};
 use skiff_volume_api::backups::{BackupPhase, MoveSpec};
+use skiff_volume_api::replicated::{Health, ReplicatedVolume};
 
 const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -128,8 +129,16 @@ async fn refuse_living(
 
 async fn announce_volumes(api: &Api, inventory: &Inventory, node: &str) -> Result<Volumes> {
     let mut volumes = Volumes::default();
-    for volume in inventory.on(node).filter(|volume| !volume.is_ephemeral) {
+    let is_concerned = |volume: &&LocalVolume| [&volume.node, &volume.standby_node].contains(&&node.to_owned());
+    for volume in inventory.volumes.iter().filter(is_concerned).filter(|volume| !volume.is_ephemeral) {
         let claim = volume.named();
+        if let Some(fate) = inventory.replicated(volume).and_then(|it| other_copy(it, node)) {
+            print(text::plain(&format!("{claim}: {fate}")) + "\n")?;
+            continue;
+        }
+        if volume.node != node {
+            continue;
+        }
         let backups = inventory::backups(api, &claim.namespace).await?;
         let is_listed = backups.iter().any(|it| it.claim == claim.name && it.status.phase == BackupPhase::Completed);
         if !is_listed && volume.last_backup_time.is_none() {
@@ -143,6 +152,20 @@ async fn announce_volumes(api: &Api, inventory: &Inventory, node: &str) -> Resul
         volumes.restores.push(Request::moving(&claim, spec).with_flag(flag));
     }
     Ok(volumes)
+}
+
+/// Says what becomes of a replicated volume without `node`, unless that has its only copy.
+fn other_copy(volume: &ReplicatedVolume, node: &str) -> Option<String> {
+    let other = &volume.status.whole_copies().find(|copy| copy.node != node)?.node;
+    Some(match volume.status.health(|name| name != node) {
+        Health::Undecided => {
+            format!(
+                "its copy on node {other} may lack writes. Afterwards, run `skiff volume choose {}`",
+                volume.spec.claim
+            )
+        }
+        _ => format!("node {other} has all its data, and another node gets a new copy"),
+    })
 }
 
 async fn declare_off(api: &Api, node: &ObjectRef) -> Result<()> {

@@ -100,8 +100,14 @@ pub fn call_options() -> Options {
     Options { other, ..Options::default() }
 }
 
-/// Returns whether a node keeps its lease with this call. It may go to several servers, since a write names its revision.
-pub fn is_renewal(call: &Call) -> bool {
+/// Returns whether a node keeps its lease with this call, or the writes to a replicated volume wait for it.
+///
+/// Such a call may go to several servers, since a write names its revision.
+pub fn is_urgent(call: &Call) -> bool {
+    is_renewal(call) || skiff_volume_api::replicated::is_of_protocol(call)
+}
+
+fn is_renewal(call: &Call) -> bool {
     let is_read = || call.options.other.iter().any(|(name, _)| name == CURRENT);
     let is_write = || match &call.body {
         Body::Patch(_, patch) => serde_json::from_slice::<Tree>(patch)

@@ -6,6 +6,7 @@ use skiff_object::view::{
     AUTONOMOUS_LABEL, Node, NodeSelector, PersistentVolume, Pod, Taint, node_matches, untolerated,
 };
 use skiff_object::{Key, ObjectRef, Tree, TreePath};
+use skiff_volume_api::replicated;
 
 /// The taints with these prefixes come and go with the state of a node.
 const PASSING_TAINTS: [&str; 3] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "failover.skiff.io/"];
@@ -94,8 +95,10 @@ pub fn of_storage(pod: &ObjectView<Pod>, find: Lookup<'_>) -> Option<Storage> {
     for key in claim_keys(pod) {
         let claim = find(&key)?;
         let volume = find(&volume_key(&claim)?)?;
-        mobility = mobility.max(of_claim(&claim.tree(), &volume.tree()));
-        required_nodes.extend(volume.view::<PersistentVolume>().required_nodes().cloned());
+        mobility = mobility.max(of_claim(&claim.tree(), &volume));
+        // The affinity of a replicated volume follows its owner.
+        let volume = volume.view::<PersistentVolume>();
+        required_nodes.extend(volume.required_nodes().filter(|_| replicated::name_of(&volume).is_none()).cloned());
     }
     Some(Storage { mobility, required_nodes })
 }
@@ -105,7 +108,7 @@ pub(crate) fn share_a_disk(pod: &ObjectView<Pod>, other: &ObjectView<Pod>, find:
     let is_for_many_nodes = |key: &Key| {
         let claim = find(key)?;
         let volume = find(&volume_key(&claim)?)?;
-        Some(of_claim(&claim.tree(), &volume.tree()) == Mobility::Replaceable)
+        Some(of_claim(&claim.tree(), &volume) == Mobility::Replaceable)
     };
     let of_other = claim_keys(other);
     // Replicas have one template, so they have the same inline volumes.
@@ -170,7 +173,12 @@ fn of_inline_volume(pod: &Tree, volume: &Tree) -> Mobility {
     }
 }
 
-fn of_claim(claim: &Tree, volume: &Tree) -> Mobility {
+fn of_claim(claim: &Tree, volume: &ObjectRef) -> Mobility {
+    if replicated::name_of(&volume.view::<PersistentVolume>()).is_some() {
+        return Mobility::Exclusive;
+    }
+
+    let volume = &volume.tree();
     let is_shared = |mode: &Tree| matches!(mode.as_str(), Some("ReadWriteMany" | "ReadOnlyMany"));
     if volume.has("spec.local") || volume.has("spec.hostPath") || is_on_one_node(volume) {
         Mobility::Stays
@@ -253,10 +261,13 @@ mod tests {
             let terms = json!([{"matchExpressions": [{"key": key, "operator": "In", "values": ["a"]}]}]);
             json!({"csi": {}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}})
         };
+        let mut replicated = driver_with("name");
+        replicated["local"] = json!({"path": "/run/skiff-volumes/v/data"});
         for (mode, volume, expected) in [
             ("ReadWriteMany", json!({"nfs": {}}), Replaceable),
             ("ReadWriteOnce", json!({"nfs": {}}), Exclusive),
             ("ReadWriteMany", json!({"hostPath": {}}), Stays),
+            ("ReadWriteMany", replicated, Exclusive),
             ("ReadWriteOnce", driver_with("site"), Exclusive),
             // No other node is in this zone.
             ("ReadWriteOnce", driver_with("name"), Stays),

@@ -1,20 +1,23 @@
 //! The record of a volume in the store, and the changes that each party may make to it.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 /// A random ID that a copy keeps from its creation to its erasure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct CopyId(pub u64);
+pub struct CopyId(#[serde(with = "digits")] pub u64);
 
 /// A random ID that lasts for as long as DRBD has a copy's disk, or for as long as a seal keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttachmentId(pub u64);
+pub struct AttachmentId(#[serde(with = "digits")] pub u64);
 
 /// Names a pair of attachments. It is part of DRBD's shared secret, so no other pair can connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkId(pub u64);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Record {
     /// The incarnation of the cluster that has written the record.
     pub incarnation: String,
@@ -26,7 +29,7 @@ pub struct Record {
 }
 
 /// Says what is known to have all acknowledged writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// The owner's copy has them, also after a reboot, because it has no link. The owner goes on to `Joining`.
     Alone,
@@ -45,7 +48,8 @@ pub enum Seat {
 }
 
 /// What the record says of one copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Replica {
     pub id: CopyId,
     pub origin: Origin,
@@ -58,12 +62,22 @@ pub struct Replica {
 }
 
 /// What a copy contains when it is created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Origin {
     /// Zeros, as the first copies of a new volume do. They have this generation identifier in common.
-    Zeros { generation: u64 },
+    Zeros {
+        #[serde(with = "digits")]
+        generation: u64,
+    },
     /// Nothing that counts, so DRBD sends it the whole volume.
     Blank,
+}
+
+impl fmt::Display for CopyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
 }
 
 impl Seat {
@@ -123,7 +137,7 @@ impl Record {
     /// Whether the attachment that is announced at `seat` may claim `Alone`.
     pub fn vouches_for(&self, seat: Seat) -> bool {
         match self.stage {
-            Stage::Paired => true,
+            Stage::Paired => seat == Seat::Owner || !self.standby.has_failed,
             Stage::Joining => seat == Seat::Owner,
             Stage::Alone | Stage::Meeting => false,
         }
@@ -183,6 +197,10 @@ impl Record {
     pub(crate) fn withdrawn(&self, seat: Seat) -> Self {
         let next = self.with(seat, self.at(seat).withdrawn());
         match (self.stage, seat) {
+            // A comparison has found the copies to differ, so the standby's attachment proves nothing.
+            (Stage::Paired, Seat::Owner) if self.standby.has_failed => {
+                Self { stage: Stage::Meeting, standby: self.standby.withdrawn(), ..next }
+            }
             (Stage::Paired, Seat::Owner) => next.led_by(Seat::Standby, Stage::Joining),
             (Stage::Paired, Seat::Standby) => next.led_by(Seat::Owner, Stage::Joining),
             (Stage::Joining, Seat::Owner) => next.led_by(Seat::Owner, Stage::Meeting),
@@ -205,5 +223,18 @@ impl Record {
             Seat::Owner => Self { owner: replica, ..self.clone() },
             Seat::Standby => Self { standby: replica, ..self.clone() },
         }
+    }
+}
+
+/// A random number as hexadecimal digits, since many readers of JSON round a number of 64 bits.
+mod digits {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&format_args!("{number:016x}"))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        u64::from_str_radix(&String::deserialize(from)?, 16).map_err(de::Error::custom)
     }
 }

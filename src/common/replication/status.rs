@@ -20,6 +20,18 @@ pub struct Status<'a> {
 #[derive(Clone, Copy)]
 pub struct Settings<'a>(pub &'a str);
 
+/// The figures of a resource, on which no decision of the protocol rests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    pub bytes: u64,
+    /// This much differs from the peer.
+    pub differing_bytes: u64,
+    /// This counts the writes since the disk was attached.
+    pub written_bytes: u64,
+    pub is_comparing: bool,
+    pub has_complete_disks: bool,
+}
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("drbdsetup reports {field} as {value:?}, which skiff does not understand")]
 pub struct UnknownState {
@@ -33,8 +45,8 @@ pub fn resource_name(copy: CopyId, attachment: AttachmentId) -> String {
 }
 
 /// DRBD takes 63 characters, which leaves 47 for the volume's `key`.
-pub fn shared_secret(link: LinkId, key: &[u8; 20]) -> String {
-    key.iter().fold(format!("{:0LINK_DIGITS$x}", link.0), |secret, byte| format!("{secret}{byte:02x}"))
+pub fn shared_secret(link: LinkId, key: &str) -> String {
+    format!("{:0LINK_DIGITS$x}{key:.47}", link.0)
 }
 
 /// The minor numbers of all resources in `events`, also those of other users.
@@ -78,6 +90,19 @@ impl<'a> Status<'a> {
             is_suspended: self.field("resource", "suspended") != "no",
             link: self.link(disk, settings)?,
         })
+    }
+
+    pub fn figures(&self) -> Figures {
+        // DRBD counts in KiB, and leaves out the figures of a resource without a disk or a link.
+        let bytes = |object, key| self.field(object, key).parse::<u64>().unwrap_or(0).saturating_mul(1024);
+        Figures {
+            bytes: bytes("device", "size"),
+            differing_bytes: bytes("peer-device", "out-of-sync"),
+            written_bytes: bytes("device", "written"),
+            is_comparing: matches!(self.field("peer-device", "replication"), "VerifyS" | "VerifyT"),
+            has_complete_disks: [self.field("device", "disk"), self.field("peer-device", "peer-disk")]
+                == ["UpToDate"; 2],
+        }
     }
 
     fn disk(&self) -> Result<Disk, UnknownState> {
@@ -136,6 +161,11 @@ impl<'a> Settings<'a> {
         };
         let remote = of_host("_remote_host")?;
         Some([of_host("_this_host")?, remote])
+    }
+
+    /// The block device that has the data.
+    pub fn disk(self) -> Option<&'a str> {
+        self.value("disk")
     }
 
     fn value(self, name: &str) -> Option<&'a str> {
@@ -228,7 +258,7 @@ exists -";
         assert!(Status::find(EVENTS, CopyId(1)).is_none());
         assert!(minors(EVENTS).eq([0, 7]));
         assert_eq!(SETTINGS.addresses().unwrap(), ["ipv6:[fd00::1]:7700", "ipv6:[fd00::2]:7701"]);
-        assert!(shared_secret(LinkId(42), &[7; 20]).starts_with("000000000000002a0707"));
+        assert!(shared_secret(LinkId(42), "0707").starts_with("000000000000002a0707"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Decides a node's next step for one copy. The node takes the step, and then looks again.
 
+use serde::{Deserialize, Serialize};
+
 use crate::local::{Device, Disk, Link, Note, Replication, Role};
 use crate::record::{AttachmentId, CopyId, LinkId, Origin, Record, Replica, Seat, Stage};
 
@@ -62,7 +64,7 @@ pub enum Step {
     Rest(Condition),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// Pods may mount the volume here.
     Serving,
@@ -255,7 +257,7 @@ impl Attached<'_> {
     /// A standby never connects in `Paired`, because a claim of its own may still be on its way to the store.
     fn stand_by(&self) -> Step {
         let is_complete = self.device.disk >= Disk::Consistent;
-        if is_complete && self.advice.is_peer_gone {
+        if is_complete && self.advice.is_peer_gone && self.record.vouches_for(Seat::Standby) {
             return self.claim();
         }
 

@@ -195,7 +195,7 @@ fn is_passing(status: &Status) -> bool {
 
 impl Backend for ServerPool {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-        if skiff_failover::lease::is_renewal(&call) {
+        if skiff_failover::lease::is_urgent(&call) {
             return Box::pin(async move { self.race(&call).await });
         }
         Box::pin(async move { self.try_all(&call, |remote, call| Box::pin(remote.ask(call))).await })

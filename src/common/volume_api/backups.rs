@@ -139,6 +139,12 @@ pub struct MoveSpec {
     pub from_backup: bool,
     /// As in [`RestoreSpec`].
     pub backup_name: String,
+    /// The volume becomes a replicated one, or a local one. With `None`, it stays what it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicated: Option<bool>,
+    /// Neither copy of a replicated volume stays on this node.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub away_from: String,
 }
 
 /// The phases of a move or restore, in their order.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::backups::SCHEDULE;
+use super::replicated;
 use skiff_client::volumes::local::{PROVISIONER, is_provisioned, path_of};
 use skiff_client::volumes::{Claim, Volume};
 
@@ -75,7 +76,7 @@ pub fn is_ephemeral(claim: &Claim) -> bool {
 
 /// Whether the claim has asked the local provisioner for its volume.
 pub fn is_local(claim: &Claim) -> bool {
-    claim.meta().annotation(CLAIM_PROVISIONER) == Some(PROVISIONER)
+    matches!(claim.meta().annotation(CLAIM_PROVISIONER), Some(PROVISIONER | replicated::PROVISIONER))
 }
 
 #[cfg(test)]

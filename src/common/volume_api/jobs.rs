@@ -35,6 +35,9 @@ pub struct BackupJob {
     pub id: String,
     /// The volume's directory, with its base marked.
     pub path: String,
+    /// Temporary files go beside this path instead of beside the volume, whose file system has no room for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staging_path: Option<String>,
     pub namespace: String,
     pub claim_name: String,
     /// For the final snapshot only.

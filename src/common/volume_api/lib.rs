@@ -3,11 +3,13 @@
 
 pub mod backups;
 pub mod coverage;
+pub mod handover;
 pub mod jobs;
 pub mod machine;
 pub mod mirror;
 pub mod newest;
 pub mod relocation;
+pub mod replicated;
 
 /// The node's identity on a connection of its own, so that heartbeats do not queue behind uploads.
 pub const BULK_LOGIN: &str = "volume-backups";

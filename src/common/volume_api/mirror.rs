@@ -81,6 +81,21 @@ pub enum Action {
     ListDeleted,
     /// Gives the directory of a [`DeletedVolume`] its former name, and keeps it for good.
     Undelete,
+    /// Asks whether a copy of a replicated volume of this size could be made at the path. The answer is a
+    /// `Result` with the free bytes of its disk, or with an [`Unfit`].
+    CheckReplica {
+        bytes: u64,
+    },
+}
+
+/// Why a node cannot have a copy of a replicated volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase")]
+pub enum Unfit {
+    #[error("its disk has room for only {} MiB", .0 >> 20)]
+    Room(u64),
+    #[error("{0}")]
+    Other(String),
 }
 
 impl DeletedVolume {

@@ -32,7 +32,8 @@ use skiff_object::kind::{
 };
 use skiff_object::view::Pod;
 use skiff_object::{Key, Kind};
-use skiff_volume_api::backups::HELD;
+use skiff_volume_api::backups::{HELD, VOLUME_MOVE};
+use skiff_volume_api::replicated::REPLICATED_VOLUME;
 
 /// Maximum pods scheduled before new changes are processed.
 const BATCH_PODS_MAX: usize = 64;
@@ -71,6 +72,8 @@ const FOLLOWED: &[&Kind] = &[
     &CSI_NODE,
     &CSI_STORAGE_CAPACITY,
     &VOLUME_ATTACHMENT,
+    &REPLICATED_VOLUME,
+    &VOLUME_MOVE,
 ];
 const OF_DEVICES: &[&Kind] = &[&RESOURCE_CLAIM, &RESOURCE_SLICE, &DEVICE_CLASS, &DEVICE_TAINT_RULE];
 

@@ -22,6 +22,7 @@ mod permissions;
 pub mod plugins;
 pub mod pods;
 mod probes;
+mod replicas;
 pub mod server;
 pub mod settings;
 pub mod shutdown;
@@ -43,6 +44,7 @@ use cgroups::tree::Cgroups;
 use context::{Context, ContextRef};
 use missing_directories::MissingDirectories;
 use node::facts::Facts;
+use replicas::Replicas;
 use shutdown::Shutdown;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
@@ -82,6 +84,7 @@ pub struct Shared {
     pub gateway: Arc<dyn skiff_restic::Gateway>,
     pub gate: failover::Gate,
     pub missing_directories: MissingDirectories,
+    pub links: Arc<skiff_network::replication::Links>,
 }
 
 /// Starts the kubelet in `scope` and returns immediately.
@@ -89,7 +92,7 @@ pub struct Shared {
 /// Without a container runtime, the node is registered as NotReady with the reason. Stopping the scope stops no
 /// containers.
 pub fn start(scope: &Scope, mut config: Config, shared: Shared) -> Arc<Shutdown> {
-    let Shared { client, cache, clock, network, gateway, gate, missing_directories } = shared;
+    let Shared { client, cache, clock, network, gateway, gate, missing_directories, links } = shared;
     permissions::close_all(&config.data_dir, &config.paths());
     cgroups::freezer::recover(&config.paths().kubelet);
     plugins::layout::link_usual_paths(&config);
@@ -114,11 +117,12 @@ pub fn start(scope: &Scope, mut config: Config, shared: Shared) -> Arc<Shutdown>
         .supervise_with("startup code", std::process::id(), |pid| Box::pin(skiff_runtime::startup_code::release(*pid)));
     let obstacle = node::Obstacle::default();
     let devices = devices::Inventory::default();
+    let replicas = Arc::new(Replicas::new(links));
     let disk_failure = tokio::sync::watch::Sender::default();
     scope.supervise_with(
         "node disks",
-        (config.paths(), disk_failure.clone(), gate.clone()),
-        |(paths, failure, gate)| Box::pin(disks::failures::watch_node(paths, failure, gate)),
+        (config.paths(), disk_failure.clone(), gate.clone(), replicas.clone()),
+        |(paths, failure, gate, replicas)| Box::pin(disks::failures::watch_node(paths, failure, gate, replicas)),
     );
     let node = node::Node {
         disk_failure: disk_failure.subscribe(),
@@ -138,7 +142,7 @@ pub fn start(scope: &Scope, mut config: Config, shared: Shared) -> Arc<Shutdown>
     };
     node.start(&scope);
 
-    let shutdown = Arc::new(Shutdown::new(config.settings.shutdown.clone(), obstacle.clone()));
+    let shutdown = Arc::new(Shutdown::new(config.settings.shutdown.clone(), obstacle.clone(), replicas));
     let startup = Startup {
         config,
         facts,
@@ -234,6 +238,10 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>, gateway
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     shutdown.attach(scope, ctx.clone(), pods.clone());
     devices::start(scope, &ctx, &pods);
+    let parts = (scope.clone(), ctx.clone(), pods.clone(), shutdown.replicas.clone());
+    scope.supervise_with("replicated volumes", parts, |(scope, ctx, pods, all)| {
+        Box::pin(replicas::run(scope, ctx, pods, all))
+    });
     let parts = (ctx.clone(), pods.clone(), Arc::new(images::collect::Collector::default()));
     scope.supervise_with("log rotation", parts.clone(), |(ctx, pods, _)| {
         Box::pin(logs::rotate::run(ctx.clone(), pods.clone()))
@@ -355,6 +363,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         volume_locks: Default::default(),
         volumes_changed: Default::default(),
         volume_copies: Default::default(),
+        replicated: Default::default(),
     };
 
     Arc::new(Context {

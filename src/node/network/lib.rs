@@ -14,6 +14,7 @@ pub mod nft;
 pub mod overlay;
 pub mod policy;
 pub mod proxy;
+pub mod replication;
 
 use std::path::PathBuf;
 

@@ -12,6 +12,8 @@ pub struct KernelNames {
     pub policy_table: String,
     /// The tables against machines outside of the cluster have this name, in the families `ip` and `ip6`.
     pub boundary_table: String,
+    /// The table for the links of replicated volumes has this name, in the family `inet`.
+    pub replication_table: String,
 }
 
 impl KernelNames {
@@ -23,6 +25,7 @@ impl KernelNames {
             tunnels: LinkNames::new(instance.unwrap_or_default()),
             policy_table: format!("{table}-policy"),
             boundary_table: format!("{table}-boundary"),
+            replication_table: format!("{table}-replication"),
             table,
         }
     }

@@ -94,7 +94,7 @@ impl Uplink {
 
     async fn ask(&self, call: Call) -> Result<Answer, Status> {
         // The lease of fail-over could run out between two probes.
-        if self.link.is_down() && !skiff_failover::lease::is_renewal(&call) {
+        if self.link.is_down() && !skiff_failover::lease::is_urgent(&call) {
             return Err(Status::new(Reason::ServiceUnavailable, "no server answers"));
         }
         self.servers.call(call).await.inspect_err(|status| self.link.observe(status))

@@ -9,6 +9,7 @@ use skiff_object::tree::from_tree;
 use skiff_object::view::{Node, NodeSelector};
 use skiff_object::{StringMap, Tree, TreePath};
 use skiff_pod::spec::{NodePod, Volume};
+use skiff_volume_api::replicated;
 
 /// Finalizer of claims in use, which may be used while they are being deleted.
 const PROTECTION: &str = "kubernetes.io/pvc-protection";
@@ -74,7 +75,8 @@ fn claimed(
         return Err(format!("PV {name} is bound to another claim"));
     }
     let required = persistent.at("spec.nodeAffinity.required").and_then(|tree| from_tree::<NodeSelector>(tree).ok());
-    if let Some(required) = required {
+    // The affinity of a replicated volume follows its owner, so it may be behind.
+    if let Some(required) = required.filter(|_| !is_replicated(persistent)) {
         let labels =
             node_labels.ok_or_else(|| format!("PV {name} has a node affinity, and this node is not registered"))?;
         if !required.matches(labels, node_name) {
@@ -126,6 +128,11 @@ pub fn mount_options(persistent: &Tree) -> Vec<String> {
     }
 }
 
+fn is_replicated(persistent: &Tree) -> bool {
+    let mut paths = ["spec.local.path", "spec.hostPath.path"].into_iter();
+    paths.any(|field| replicated::name_in(persistent.text(field).as_ref()).is_some())
+}
+
 fn source_of(persistent: &Tree) -> Result<Source, String> {
     let name = persistent.text("metadata.name");
     let mut fields = persistent.map("spec").into_iter().flatten();
@@ -135,6 +142,8 @@ fn source_of(persistent: &Tree) -> Result<Source, String> {
 
     let path = source.text("path").into();
     let parsed = match kind.as_str() {
+        // A converted volume keeps its type. Only a `local` one has a mount for each pod, by which its users are known.
+        "hostPath" if is_replicated(persistent) => Ok(Source::Local { path, fs_type: String::new() }),
         "hostPath" => Ok(Source::HostPath { path, kind: source.text("type").to_owned() }),
         "local" => Ok(Source::Local { path, fs_type: source.text("fsType").to_owned() }),
         "nfs" => from_tree(source).map(Source::Nfs),

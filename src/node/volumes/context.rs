@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use super::copies::Copies;
 use super::metrics::Mounts;
 use super::mirror::Mirrors;
+use super::replicated::Gates;
 use crate::csi::Drivers;
 use skiff_base::clock::ClockRef;
 use skiff_base::locks::Locks;
@@ -33,6 +34,7 @@ pub struct Context {
     /// Notified when the volumes in use have changed.
     pub volumes_changed: Notify,
     pub volume_copies: Arc<Copies>,
+    pub replicated: Gates,
 }
 
 impl Context {

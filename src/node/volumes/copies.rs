@@ -239,6 +239,10 @@ pub(super) fn missing_bytes(dir: &Path, disk: Disk, bytes: u64) -> u64 {
 
 /// Returns what copies leave free on `disk`, which is that of `dir`.
 pub(super) fn reserve_on(dir: &Path, disk: &Disk) -> Size {
+    // Nothing else lives on the file system of a replicated volume, and its files may have filled it before.
+    if dir.canonicalize().is_ok_and(|dir| skiff_volume_api::replicated::name_in(&dir).is_some()) {
+        return Size::default();
+    }
     let Some(floor) = room::disk_floor(dir) else {
         return Size { bytes: disk.capacity_bytes / 100 * FREE_PERCENT_MIN, inodes: 0 };
     };

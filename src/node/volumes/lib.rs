@@ -39,6 +39,7 @@ mod quota;
 #[cfg(test)]
 mod race_tests;
 mod remote;
+pub mod replicated;
 pub mod subpath;
 mod syscalls;
 pub mod tokens;

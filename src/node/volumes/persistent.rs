@@ -20,9 +20,13 @@ use skiff_pod::spec::NodePod;
 
 static IS_DRILL: AtomicBool = AtomicBool::new(false);
 
-/// Makes this process refuse NFS, iSCSI and CSI volumes. In a restore drill, they hold the data of the original.
+/// Makes this process refuse NFS, iSCSI, CSI and replicated volumes. In a restore drill, they hold the data of the original.
 pub fn refuse_remote_volumes() {
     IS_DRILL.store(true, Ordering::Relaxed);
+}
+
+pub fn refuses_remote_volumes() -> bool {
+    IS_DRILL.load(Ordering::Relaxed)
 }
 
 pub async fn set_up(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
@@ -62,7 +66,7 @@ async fn by_type(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<Mounte
         }
         Source::HostPath { path, kind } => Ok(wanted.in_directory(path, checked_host_path(path, kind).await?)),
         Source::Local { path, fs_type } => local_volume(ctx, pod, wanted, path, fs_type).await,
-        Source::Nfs(_) | Source::Iscsi(_) | Source::Csi(_) if IS_DRILL.load(Ordering::Relaxed) => {
+        Source::Nfs(_) | Source::Iscsi(_) | Source::Csi(_) if refuses_remote_volumes() => {
             let why = "a restore drill uses no NFS, iSCSI or CSI volumes, because they belong to the running cluster";
             Err(Status::new(Reason::Forbidden, why).into())
         }

@@ -19,6 +19,7 @@ use skiff_base::beneath::Dir;
 use skiff_client::volumes::local::LISTED_MAX;
 use skiff_object::Quantity;
 use skiff_object::local_volume::{Action, Done, LocalVolume};
+use skiff_volume_api::replicated;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProvisionError {
@@ -164,6 +165,13 @@ fn prepare_base(request: &LocalVolume, path: &Path) -> Result<PathBuf, Provision
     if !path.starts_with(&base) || path == base {
         return Err(ProvisionError::Path { path: request.path.clone() });
     }
+    // Without the mount, the files would go into the node's memory.
+    if let Some(point) = replicated::name_in(&base).map(replicated::mount_point) {
+        let failed = |source| ProvisionError::Io { what: "use", path: point.clone(), source };
+        if !super::mounts::is_mounted(&point).map_err(failed)? {
+            return Err(failed(io::Error::other("this node does not have the replicated volume mounted")));
+        }
+    }
     create_base(&base)?;
     check_space(&base, request.bytes)?;
     Ok(base)
@@ -217,7 +225,8 @@ pub(super) fn check_space(base: &Path, wanted: u64) -> Result<(), ProvisionError
         return Err(ProvisionError::ReadOnly { base: base.to_owned() });
     }
     let size = stat.f_blocks.saturating_mul(stat.f_frsize);
-    if wanted > size {
+    // The file system of a replicated volume has the claim's size, less its own tables.
+    if wanted > size && replicated::name_in(base).is_none() {
         let amount = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
         let base = base.to_owned();
         return Err(ProvisionError::TooLarge { wanted: amount(wanted), size: rounded(size), base });

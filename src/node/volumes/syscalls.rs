@@ -15,6 +15,7 @@ use nix::libc;
 use rustix::ioctl::{Getter, NoArg, Opcode, Setter, ioctl, opcode};
 
 const LOOP_CLR_FD: Opcode = 0x4C01;
+const LOOP_SET_CAPACITY: Opcode = 0x4C07;
 const LOOP_CONFIGURE: Opcode = 0x4C0A;
 const LOOP_CTL_GET_FREE: u16 = 0x4C82;
 const LO_FLAGS_READ_ONLY: u32 = 1;
@@ -32,8 +33,8 @@ const QUOTA_BLOCK_BYTES: u64 = 1024;
 pub enum LoopUse {
     /// The device is read-only.
     Pin { offset: u64 },
-    /// The device bypasses the page cache.
-    Disk,
+    /// The device bypasses the page cache. With a length of zero, it reaches to the end of the file.
+    Disk { offset: u64, length: u64 },
 }
 
 /// `loop_config` with its `loop_info64`. What begins with `_` stays zero.
@@ -44,7 +45,7 @@ struct LoopConfig {
     _block_size: u32,
     _identity: [u64; 3],
     offset: u64,
-    _size_limit: u64,
+    size_limit: u64,
     _number_and_encryption: [u32; 3],
     flags: u32,
     _names_and_reserved: [u64; 30],
@@ -73,7 +74,9 @@ pub fn attach_loop(device: &File, backing: &File, purpose: LoopUse) -> io::Resul
     let fd = backing.as_raw_fd().cast_unsigned();
     let config = match purpose {
         LoopUse::Pin { offset } => LoopConfig { fd, offset, flags: LO_FLAGS_READ_ONLY, ..LoopConfig::default() },
-        LoopUse::Disk => LoopConfig { fd, flags: LO_FLAGS_DIRECT_IO, ..LoopConfig::default() },
+        LoopUse::Disk { offset, length } => {
+            LoopConfig { fd, offset, size_limit: length, flags: LO_FLAGS_DIRECT_IO, ..LoopConfig::default() }
+        }
     };
 
     // SAFETY: the kernel reads a `loop_config`.
@@ -85,6 +88,13 @@ pub fn attach_loop(device: &File, backing: &File, purpose: LoopUse) -> io::Resul
 pub fn detach_loop(device: &File) -> io::Result<()> {
     // SAFETY: the request has no argument.
     let result = unsafe { ioctl(device, NoArg::<LOOP_CLR_FD>::new()) };
+    Ok(result?)
+}
+
+/// Makes a loop device notice that its file has grown.
+pub fn grow_loop(device: &File) -> io::Result<()> {
+    // SAFETY: the request has no argument.
+    let result = unsafe { ioctl(device, NoArg::<LOOP_SET_CAPACITY>::new()) };
     Ok(result?)
 }
 

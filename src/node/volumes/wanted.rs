@@ -17,6 +17,7 @@ use skiff_object::kind::SECRET;
 use skiff_object::{Status, TreePath};
 use skiff_pod::spec::volume::{CsiSource, IscsiSource, NfsSource, SecretRef};
 use skiff_pod::spec::{NodePod, Volume};
+use skiff_volume_api::replicated;
 
 /// In the pod's directory. Backup tools find raw block volumes here.
 pub(crate) const DEVICES_DIR: &str = "volumeDevices";
@@ -97,7 +98,9 @@ impl Wanted {
 
     /// As [`Self::mounted_at`], for a volume whose files are in `directory` on this node.
     pub(crate) fn in_directory(&self, directory: &Path, path: PathBuf) -> MountedVolume {
-        MountedVolume { local_directory: Some(directory.into()), ..self.mounted_at(path) }
+        // A replicated volume has a file system of its own.
+        let local_directory = replicated::name_in(directory).is_none().then(|| directory.into());
+        MountedVolume { local_directory, ..self.mounted_at(path) }
     }
 
     /// `None` if no `fsGroup` is to be applied.

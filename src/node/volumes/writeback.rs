@@ -29,8 +29,12 @@ fn try_limit(volume: &MountedVolume, source: &Source, state: &Path) -> io::Resul
         device_to_limit(&mounts::read()?, &path, &state.canonicalize()?)
     };
     let is_local = matches!(source, Source::HostPath { .. } | Source::Local { .. });
-    let device = device.filter(|device| !(is_local && is_disk(device)));
-    let Some(settings) = device.and_then(|device| settings_of(&device)) else { return Ok(()) };
+    device.filter(|device| !(is_local && is_disk(device))).map_or(Ok(()), |device| limit_device(&device))
+}
+
+/// `device` is `MAJOR:MINOR`.
+pub(crate) fn limit_device(device: &str) -> io::Result<()> {
+    let Some(settings) = settings_of(device) else { return Ok(()) };
 
     // The administrator may have chosen another share, and FUSE has its own.
     if fs::read_to_string(settings.join("max_ratio"))?.trim() != UNLIMITED_PERCENT {

@@ -12,6 +12,7 @@ use skiff_client::{ObjectView, Snapshot};
 use skiff_controllers::local_path::placement::{self, Placement};
 use skiff_object::view::{Node, PersistentVolume, StorageClass};
 use skiff_volume_api::relocation::{Backup, Place, Record, Stage, records};
+use skiff_volume_api::replicated;
 
 /// Companions of those that run are let in too, or they would wait for each other.
 const ACTIVE_MAX: usize = 4;
@@ -71,9 +72,14 @@ impl Admission<'_> {
         }
 
         let node = &source.node;
+        let is_replicated = replicated::name_of(volume).is_some();
         match request.mode {
+            Mode::Live if request.replicated == Some(is_replicated) => {
+                Err(Obstacle::Needless(format!("the volume is {}", if is_replicated { "replicated" } else { "local" })))
+            }
             Mode::Live
                 if request.node_name == *node
+                    && request.replicated.is_none()
                     && self.placement.is_in_place(snap, volume, &source, &request.node_path) =>
             {
                 Err(Obstacle::Needless(format!("the volume is on node {node}")))
@@ -132,7 +138,8 @@ impl Admission<'_> {
     pub fn targets(&self, source: &Place, directory: Directory) -> Result<Vec<Place>, Obstacle> {
         let Self { snap, volume, request, .. } = *self;
         let place_on = |node: &str| self.placement.new_place(snap, volume, node, &request.node_path, &self.id());
-        let changes_disk = request.mode == Mode::Live && request.node_name == source.node;
+        let is_converted = request.replicated.is_some() && request.node_name.is_empty();
+        let changes_disk = request.mode == Mode::Live && (request.node_name == source.node || is_converted);
         if (matches!(request.mode, Mode::Restore { .. }) || changes_disk) && directory != Directory::Lost {
             return place_on(&source.node).map(|place| vec![place]).map_err(Obstacle::Refused);
         }
@@ -164,8 +171,14 @@ impl Admission<'_> {
             name if name == source.node => format!("node {name} is gone or out of service"),
             name => format!("node {name} does not exist"),
         };
-        let may_lack_companions = group.len() > 1 && snap.now().since(request.creation_time()) < ARRIVAL_TIME;
-        Err(if may_lack_companions { Obstacle::Waiting(why) } else { self.no_target(why, directory) })
+        Err(self.refusal(why, directory))
+    }
+
+    /// The obstacle for a request that no node fits.
+    pub(super) fn refusal(&self, why: String, directory: Directory) -> Obstacle {
+        let is_new = self.snap.now().since(self.request.creation_time()) < ARRIVAL_TIME;
+        let may_lack_companions = is_new && pods::group(self.snap, self.volume).len() > 1;
+        if may_lack_companions { Obstacle::Waiting(why) } else { self.no_target(why, directory) }
     }
 
     /// A volume without data waits for any node, since nobody may be there to ask again.
@@ -174,7 +187,12 @@ impl Admission<'_> {
         if waits { Obstacle::Waiting(why) } else { Obstacle::Refused(why) }
     }
 
-    fn check_node(&self, node: &ObjectView<Node>, group: &[Volume], directory: Directory) -> Result<(), String> {
+    pub(super) fn check_node(
+        &self,
+        node: &ObjectView<Node>,
+        group: &[Volume],
+        directory: Directory,
+    ) -> Result<(), String> {
         let snap = self.snap;
         if !node.is_ready() || node.is_out_of_service() || node.spec.unschedulable {
             return Err("it is not ready, cordoned or out of service".into());

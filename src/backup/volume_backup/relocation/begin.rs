@@ -21,6 +21,7 @@ use skiff_volume_api::mirror::DirectoryState;
 use skiff_volume_api::mirror::{self as wire, Inspect};
 use skiff_volume_api::newest::{DEFAULT_BACKUP, UNASKED};
 use skiff_volume_api::relocation::{Backup, Place, Record, records};
+use skiff_volume_api::replicated::{self, ReplicatedVolume};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
 const PARALLEL_NODES_MAX: usize = 16;
@@ -69,7 +70,13 @@ impl Relocator {
     async fn try_begin(&self, snap: &Snapshot, volume: &Volume, request: &Request) -> Result<Next, Obstacle> {
         let placement = Placement::read(snap, &self.ctx.default_path);
         let placement = placement.map_err(|why| Obstacle::Waiting(format!("local-path-config is invalid: {why}")))?;
-        let origin = self.find_origin(&Admission { snap, placement: &placement, volume, request }).await?;
+        let admission = Admission { snap, placement: &placement, volume, request };
+        let stays_what_it_is = request.mode == Mode::Live && request.replicated.is_none();
+        if let Some(name) = replicated::name_of(volume).filter(|_| stays_what_it_is) {
+            let unknown = || Obstacle::Waiting(format!("there is no ReplicatedVolume {name}"));
+            return self.hand_over(&admission, &ReplicatedVolume::find(snap, &name).ok_or_else(unknown)?).await;
+        }
+        let origin = self.find_origin(&admission).await?;
 
         let _turn = self.admission.lock().await;
         let snap = &self.ctx.cache.snapshot();
@@ -95,6 +102,7 @@ impl Relocator {
         let Admission { snap, volume, request, .. } = *admission;
         let source = admission.source()?;
         admission.check_turn()?;
+        admission.check_copies()?;
         refuse_running_machine(snap, volume, &source.node).await?;
 
         let survivor = self.find_survivor(admission, &source).await?;
@@ -170,7 +178,10 @@ impl Relocator {
             return admission.survivor_record(source, target, &self.term());
         }
 
-        let targets = admission.targets(&source, directory)?;
+        let targets = match self.replicated_target(admission, &source, directory).await? {
+            Some(place) => vec![place],
+            None => admission.targets(&source, directory)?,
+        };
         let rooms = join_all(targets.iter().map(|place| self.room(place))).await;
 
         let mut roomy = Vec::new();

@@ -15,7 +15,7 @@ use crate::source::{advance_restore, cancel_job};
 use skiff_client::identity::Identity;
 use skiff_client::volumes::local::path_of;
 use skiff_client::volumes::{SELECTED_NODE, Volume};
-use skiff_client::{DeleteOptions, ObjectEvent, ObjectView, Snapshot};
+use skiff_client::{Client, DeleteOptions, ObjectEvent, ObjectView, Snapshot};
 use skiff_controllers::local_path::placement::{self, Placement};
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::local_volume::{self, Action, Done, LocalVolume};
@@ -27,6 +27,7 @@ use skiff_volume_api::jobs::JobState;
 use skiff_volume_api::mirror::Fence;
 use skiff_volume_api::mirror::Replacement;
 use skiff_volume_api::relocation::{Backup, Place, RECORDS, Record, Stage};
+use skiff_volume_api::replicated::name_in;
 
 const PASSES_MAX: usize = 8;
 /// After a live pass that was as short as this, another one gains nothing.
@@ -347,14 +348,8 @@ impl Execution<'_> {
 
     async fn evict(&self, pods: &[ObjectView<Pod>]) -> Result<Outcome, StepError> {
         for pod in pods {
-            let eviction = json!({
-                "apiVersion": "policy/v1", "kind": "Eviction",
-                "metadata": {"namespace": pod.namespace(), "name": pod.name()},
-                "deleteOptions": {"preconditions": {"uid": pod.uid()}},
-            });
-            match self.relocator.ctx.client.post(&POD, pod.key(), "eviction", eviction).await {
-                Ok(_) => (),
-                Err(status) if is_gone(&status) => (),
+            match request_eviction(&self.relocator.ctx.client, pod).await {
+                Ok(()) => (),
                 // Another eviction has used up the budget since the hold.
                 Err(status) if status.code() == TOO_MANY_REQUESTS => {
                     tokio::time::sleep(WAIT_PAUSE).await;
@@ -393,6 +388,10 @@ impl Execution<'_> {
         } else {
             String::new()
         };
+        // The next expansion of the claim would not grow a replicated volume that is smaller than its PersistentVolume.
+        if bytes != record.bytes && name_in(record.target.path.as_ref()).is_some() {
+            return Err(StepError::Permanent("the claim was expanded meanwhile".into()));
+        }
         if bytes != record.bytes {
             let request = LocalVolume { bytes, ..LocalVolume::new(Action::Expand, record.target.path.clone()) };
             self.ask_node(&record.target.node, &request).await?;
@@ -425,7 +424,9 @@ impl Execution<'_> {
 
         self.confirm().await?;
         let Place { node, path } = &record.source;
-        if path_of(volume) != Some(record.source.plain_path()) {
+        if let Some(name) = name_in(path.as_ref()) {
+            relocator.retire_copies(snap, name).await?;
+        } else if path_of(volume) != Some(record.source.plain_path()) {
             let retired = async {
                 let kubelets = &*relocator.ctx.kubelets;
                 // An empty value matches nothing later, which keeps the directory.
@@ -465,6 +466,9 @@ impl Execution<'_> {
             return Ok(write(discarded));
         }
         if record.keeps_new || placement::overlapping(snap, volume, target).is_some() {
+            if let Some(name) = name_in(target.path.as_ref()) {
+                relocator.keep_copies(name).await?;
+            }
             return Ok(write(Record { kept: target.to_string(), ..discarded }));
         }
         self.erase(target).await
@@ -473,7 +477,9 @@ impl Execution<'_> {
     async fn erase(&self, place: &Place) -> Result<Outcome, StepError> {
         self.confirm().await?;
         let is_current = path_of(self.volume) == Some(place.plain_path());
-        if !is_current
+        if let Some(name) = name_in(place.path.as_ref()).filter(|_| !is_current) {
+            self.relocator.retire_copies(self.snap, name).await?;
+        } else if !is_current
             && self.ask_node(&place.node, &LocalVolume::new(Action::Delete, place.path.clone())).await?.is_in_progress
         {
             return Ok(Outcome::Wait(String::new()));
@@ -495,6 +501,19 @@ impl Execution<'_> {
         let answer = tokio::time::timeout(NODE_TIMEOUT, asked).await.map_err(|error| failed(error.to_string()))?;
         let answer = answer.map_err(|status| failed(status.message))?;
         serde_json::from_slice(&answer).map_err(|error| failed(error.to_string()))
+    }
+}
+
+/// Succeeds also for a pod that is gone.
+pub(super) async fn request_eviction(client: &Client, pod: &ObjectView<Pod>) -> Result<(), Status> {
+    let eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction",
+        "metadata": {"namespace": pod.namespace(), "name": pod.name()},
+        "deleteOptions": {"preconditions": {"uid": pod.uid()}},
+    });
+    match client.post(&POD, pod.key(), "eviction", eviction).await {
+        Err(status) if !is_gone(&status) => Err(status),
+        _ => Ok(()),
     }
 }
 

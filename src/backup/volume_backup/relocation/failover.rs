@@ -10,12 +10,17 @@ use skiff_object::view::{Node, StorageClass};
 use skiff_object::{Tree, TreePath};
 use skiff_volume_api::backups::{FAILOVER, VOLUME_MOVE};
 use skiff_volume_api::relocation::Record;
+use skiff_volume_api::replicated;
 
 /// The VolumeMove to create. There is one for each outage, so a failed one is repeated only if it is deleted.
 pub fn missing_move(snap: &Snapshot, volume: &Volume, records: &[Record]) -> Option<Tree> {
     let class = snap.find::<StorageClass>("", volume.class_name())?;
     if class.meta().annotation(FAILOVER) != Some("true") || !is_provisioned(volume) || volume.required_nodes().is_none()
     {
+        return None;
+    }
+    // The other copy takes over, and otherwise a person chooses between that and a backup.
+    if replicated::name_of(volume).is_some() {
         return None;
     }
     // A Node that is merely deleted may belong to a machine that runs on.

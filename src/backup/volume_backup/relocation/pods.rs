@@ -41,9 +41,12 @@ fn is_from_this_stage(pod: &ObjectView<Pod>, record: &Record) -> bool {
 
 /// Why one of the pods must not be stopped at all.
 pub fn irreplaceable(snap: &Snapshot, volume: &Volume, record: &Record) -> Option<String> {
-    let pods = to_stop(snap, volume, record);
-    let bare =
-        pods.iter().find(|pod| !record.is_source_lost && !pod.is_deleting() && pod.meta().controller().is_none())?;
+    without_controller(&to_stop(snap, volume, record)).filter(|_| !record.is_source_lost)
+}
+
+/// Says which of the pods nothing would replace.
+pub fn without_controller(pods: &[ObjectView<Pod>]) -> Option<String> {
+    let bare = pods.iter().find(|pod| !pod.is_deleting() && pod.meta().controller().is_none())?;
     Some(format!("pod {} has no controller and would not come back: delete it first", bare.name()))
 }
 

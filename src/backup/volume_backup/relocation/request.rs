@@ -8,6 +8,7 @@ use skiff_volume_api::backups::{
 };
 use skiff_volume_api::newest::Flaw;
 use skiff_volume_api::relocation::{Record, Stage};
+use skiff_volume_api::replicated;
 
 /// Annotation of a request that has been acted on. Unlike the status, it is also on an exported copy.
 pub const HANDLED: &str = "volume.skiff.io/handled";
@@ -24,6 +25,9 @@ pub struct Request {
     /// If this is empty, the controller chooses.
     pub node_path: String,
     pub backup_name: String,
+    /// Whether the volume is to become a replicated one. With `None`, it stays what it is.
+    pub replicated: Option<bool>,
+    pub away_from: String,
     pub status: RelocationStatus,
 }
 
@@ -48,6 +52,8 @@ impl Request {
                 node_name: spec.node_name,
                 node_path: spec.node_path,
                 backup_name: spec.backup_name,
+                replicated: spec.replicated,
+                away_from: spec.away_from,
                 status,
             });
         }
@@ -62,6 +68,8 @@ impl Request {
             claim_name: spec.claim_name,
             node_name: String::new(),
             node_path: String::new(),
+            replicated: None,
+            away_from: String::new(),
             backup_name: spec.backup_name,
             status,
         })
@@ -152,6 +160,11 @@ pub fn final_status(record: &Record, now: Timestamp) -> RelocationStatus {
     }
 
     let mut message = format!("the volume is on node {}", record.target.node);
+    match [&record.source, &record.target].map(|place| replicated::name_in(place.path.as_ref()).is_some()) {
+        [_, true] => message.push_str(", with a copy on a second node"),
+        [true, false] => message.push_str(", and is not replicated"),
+        [false, false] => (),
+    }
     if let Some(backup) = &record.backup {
         message.push_str(&format!(", with the data of {}", backup.start_time));
         match backup.consistency {

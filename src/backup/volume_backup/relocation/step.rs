@@ -136,6 +136,9 @@ pub fn failure(snap: &Snapshot, volume: &Volume, record: &Record, term: &Term) -
     if Request::of(snap, record).is_none() {
         return Some("the request was deleted".into());
     }
+    if let Some(why) = super::replicated::changed_owner(snap, record) {
+        return Some(why);
+    }
     if is_lost(snap, &target.node) {
         return Some(format!("node {} is gone or out of service", target.node));
     }

@@ -61,6 +61,7 @@ const FEATURES: &[Feature] = &[
     optional("block volumes", "BLK_DEV_LOOP"),
     optional("NFS volumes", "NFS_FS NFS_V4"),
     optional("iSCSI volumes", "ISCSI_TCP"),
+    optional("replicated volumes", "BLK_DEV_DRBD BLK_DEV_LOOP CRYPTO_HMAC CRYPTO_SHA256 EXT4_FS"),
 ];
 
 /// One finding for each feature that lacks options. `None` if the kernel's configuration is not on the machine.

@@ -52,6 +52,14 @@ pub fn program(name: &str, package: &str) -> Finding {
     }
 }
 
+/// Most nodes need none, so what they lack for them is no warning.
+pub fn replicated_volumes() -> Finding {
+    Finding::Ok(match skiff_volumes::drbd::check_host() {
+        Ok(()) => "DRBD is installed, for replicated volumes".into(),
+        Err(error) => format!("replicated volumes are not available: {error}"),
+    })
+}
+
 pub fn embedded_runtime(request: &Request, usage: Usage) -> Finding {
     let programs = match usage {
         Usage::All if find_program("nft").is_some() => "containerd, runc and a spare nft come",

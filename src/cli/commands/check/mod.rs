@@ -130,6 +130,7 @@ fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
     let address = config.kubelet_address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     let mut findings = vec![ports::check((address, config.kubelet_port).into(), "--kubelet-port")];
     findings.extend(machine::kernel(Path::new("/")));
+    findings.push(machine::replicated_volumes());
     if config.kubelet.protects_kernel_defaults {
         let problem = kernel::protection_problem(Path::new(kernel::ROOT));
         findings.extend(problem.map(|why| Finding::Warning(format!("the node will start no pods because of {why}"))));

@@ -1,5 +1,7 @@
 //! NodeRestriction: a kubelet may modify only its own node and pods, and only the fields that kubelets manage.
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
@@ -41,6 +43,9 @@ const CLAIM_FIELDS: &[&str] = &[
     "status.allocatedResources",
     "status.allocatedResourceStatuses",
 ];
+/// What the two nodes of a replicated volume write in its status.
+const SEAT_FIELDS: &[&str] =
+    &["record", "ownerNode", "standbyNode", "filesystemBytes", "comparisonTime", "hadDifferences"];
 const KUBELET_SIGNERS: &[&str] = &["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
 /// Volume sources that refer to no API object, apart from the Secrets that some can name.
 const SELF_CONTAINED_VOLUMES: &[&str] = &[
@@ -112,6 +117,7 @@ fn check(on: &Attributes<'_>, node: &str, object: &Tree) -> Result<(), String> {
         ("nodes", _) => check_node(on, node, object),
         ("persistentvolumeclaims", "status") => check_claim_status(on, node, object),
         ("persistentvolumeclaims", _) => Err("may only update PVC status".into()),
+        ("replicatedvolumes.volume.skiff.io", _) => check_replicated_volume(on, node, object),
         ("serviceaccounts", "token") => check_token(on, node, object),
         ("leases.coordination.k8s.io", _) => {
             if on.namespace != "kube-node-lease" {
@@ -254,6 +260,29 @@ fn check_claim_status(on: &Attributes<'_>, node: &str, claim: &Tree) -> Result<(
         false => Err(format!(
             "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
         )),
+    }
+}
+
+/// A node may write the reports of its own copies. Only a node that the record names may change the record, and not
+/// which copies it names. So no node can have a copy made or erased on another.
+fn check_replicated_volume(on: &Attributes<'_>, node: &str, volume: &Tree) -> Result<(), String> {
+    let Some(old) = on.old else { return Err("may only update the status of a ReplicatedVolume".into()) };
+    let seats = |volume: &Tree| {
+        BTreeSet::from(["status.record.owner.id", "status.record.standby.id"].map(|id| volume.text(id).to_owned()))
+    };
+    let is_seated = |copy: &Tree| copy.text("node") == node && seats(old).contains(copy.text("id"));
+    let has_seat = old.items("status.copies").iter().any(is_seated);
+
+    let fixed_part = |volume: &Tree| {
+        let mut status = volume["status"].clone();
+        SEAT_FIELDS.iter().filter(|_| has_seat).for_each(|path| drop(status.unset(path)));
+        let copies = status.at_mut("copies").and_then(Tree::as_array_mut).into_iter().flatten();
+        copies.filter(|copy| copy.text("node") == node).for_each(|copy| drop(copy.unset("report")));
+        (status, seats(volume))
+    };
+    match fixed_part(old) == fixed_part(volume) {
+        true => Ok(()),
+        false => Err(format!("node {node:?} may only update its own reports, and the record that names its copy")),
     }
 }
 

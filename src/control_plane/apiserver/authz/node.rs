@@ -95,6 +95,11 @@ pub fn decide(node: &str, verb: &str, at: &ResourceRef<'_>, is_related: IsRelate
             }
             _ => refuse(""),
         },
+        ("volume.skiff.io", "replicatedvolumes") => match (verb, at.subresource) {
+            // NodeRestriction limits the update to what a node reports and decides.
+            ("get" | "list" | "watch", "") | ("update", "status") => related(node, at, is_related),
+            _ => refuse("can only read a ReplicatedVolume and update its status"),
+        },
         // Their feature gate is off, as it is by default upstream.
         ("certificates.k8s.io", "podcertificaterequests") => refuse(""),
         _ => NodeDecision::AsRole,

@@ -17,6 +17,8 @@ pub fn is_related(state: &State, node: &str, resource: &str, namespace: &str, na
             any_pod(&|pod| SECRETS.names_in(pod).contains(&name))
                 || any_volume(state, node, &|volume| volume_needs_secret(volume, namespace, name))
         }
+        // A node has to notice that a restore has voided the records of its replicated volumes.
+        "configmaps" if (namespace, name) == ("kube-system", "skiff-incarnations") => true,
         "configmaps" => any_pod(&|pod| CONFIG_MAPS.names_in(pod).contains(&name)),
         "serviceaccounts" => any_pod(&|pod| pod.text("spec.serviceAccountName") == name),
         "persistentvolumeclaims" => any_pod(&|pod| uses_claim(pod, name)),
@@ -25,6 +27,10 @@ pub fn is_related(state: &State, node: &str, resource: &str, namespace: &str, na
             stored().is_some_and(|object| object.tree().text("spec.nodeName") == node)
         }
         "resourceclaims.resource.k8s.io" => any_pod(&|pod| resource_claims(pod).any(|claim| claim == name)),
+        // The object has the key of the link.
+        "replicatedvolumes.volume.skiff.io" => {
+            stored().is_some_and(|volume| volume.tree().items("status.copies").iter().any(|it| it.text("node") == node))
+        }
         _ => false,
     }
 }

@@ -1,4 +1,5 @@
-//! The one exception to the immutability of a PersistentVolume: the leader gives a held local volume another directory.
+//! The one exception to the immutability of a PersistentVolume: the leader gives a held local volume another directory,
+//! and the affinity of a replicated volume follows its owner.
 
 use skiff_object::User;
 use skiff_object::tree::{Tree, TreePath};
@@ -7,6 +8,7 @@ const CONTROLLER: &str = "system:serviceaccount:kube-system:local-volume-control
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const PROVISIONER: &str = "rancher.io/local-path";
 const HELD: &str = "volume.skiff.io/held-by";
+const REPLICATED_MOUNTS: &str = "/run/skiff-volumes/";
 
 /// If the update is such a switch, `old` at the place of `new`. Validation against that still finds all other changes.
 pub fn moved(user: &User, resource: &str, new: &Tree, old: &Tree) -> Option<Tree> {
@@ -15,11 +17,12 @@ pub fn moved(user: &User, resource: &str, new: &Tree, old: &Tree) -> Option<Tree
     }
     let annotations = old.map("metadata.annotations")?;
     let is_provisioned = annotations.get(PROVISIONED_BY).and_then(Tree::as_str) == Some(PROVISIONER);
-    if !is_provisioned || !annotations.contains_key(HELD) || !old.has("spec.nodeAffinity") {
+    let path = ["spec.local.path", "spec.hostPath.path"].into_iter().find(|path| old.has(path))?;
+    let follows_owner = old.text(path).starts_with(REPLICATED_MOUNTS) && old.text(path) == new.text(path);
+    if !is_provisioned || !(annotations.contains_key(HELD) || follows_owner) || !old.has("spec.nodeAffinity") {
         return None;
     }
 
-    let path = ["spec.local.path", "spec.hostPath.path"].into_iter().find(|path| old.has(path))?;
     // The path stays the same if the volume's disk has gone to another machine.
     let mut moved = old.clone();
     for field in [path, "spec.nodeAffinity"] {

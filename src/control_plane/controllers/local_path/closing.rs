@@ -11,6 +11,7 @@ use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, path_of};
 use skiff_object::local_volume::{Action, LocalVolume};
+use skiff_volume_api::replicated;
 
 /// No volume has this name. It stands for all in a directory that the node knows by their names.
 const ANY: &str = "pvc-";
@@ -54,7 +55,7 @@ fn paths_to_close(snap: &Snapshot, config: &Config, node: &str) -> BTreeSet<Path
 
 /// Returns `None` unless the provisioner has made the directory. An unsafe `pathPattern` may have led to a user's own.
 fn own_path(volume: &Volume) -> Option<PathBuf> {
-    let path = path_of(volume).filter(|_| is_provisioned(volume))?;
+    let path = path_of(volume).filter(|_| is_provisioned(volume) && replicated::name_of(volume).is_none())?;
     let claim = volume.spec.claim_ref.as_ref().map(|claim| format!("/{}/{}/", claim.namespace, claim.name));
     let is_own = path.contains(volume.name())
         || volume.spec.persistent_volume_reclaim_policy == "Delete"

@@ -12,6 +12,7 @@ mod orphans;
 mod pattern;
 pub mod placement;
 pub(crate) mod reclaim;
+mod replicated;
 mod restore;
 mod revival;
 mod snapshot;
@@ -49,6 +50,7 @@ use skiff_object::{Key, Kind, ObjectRef, PatchKind, Reason, Status, User, View};
 use skiff_volume_api::backups::VOLUME_BACKUP;
 use skiff_volume_api::jobs::JobState;
 use skiff_volume_api::mirror;
+use skiff_volume_api::replicated::{self as replicated_api, REPLICATED_VOLUME, ReplicatedVolume};
 
 const ACCOUNT: &str = "local-path-provisioner-service-account";
 const CONFIG: (&str, &str) = ("kube-system", "local-path-config");
@@ -141,6 +143,7 @@ pub fn start(
         let visitor = provisioner.clone();
         scope.supervise(name, move || visitor.clone().visit_nodes(errand));
     }
+    replicated::start(scope, &provisioner);
     let settler = provisioner.clone();
     scope.supervise("local-path old directories", move || settler.clone().settle_old_directories());
     scope.supervise("local-path", move || provisioner.clone().run());
@@ -159,6 +162,7 @@ impl Provisioner {
             &SNAPSHOT_CONTENT,
             &SNAPSHOT_CLASS,
             &VOLUME_BACKUP,
+            &REPLICATED_VOLUME,
         ]);
         let mut queue = WorkQueue::default();
         let mut failures: HashMap<Key, u32> = HashMap::new();
@@ -246,6 +250,11 @@ impl Provisioner {
             resource if VOLUME_BACKUP.is(resource) => {
                 AffectedKeys { keys: restore::waiting_for(snap, key), is_news: true }
             }
+            resource if REPLICATED_VOLUME.is(resource) => {
+                let volume = object.and_then(|object| ReplicatedVolume::read(object).ok());
+                let claim = volume.iter().map(|volume| PERSISTENT_VOLUME_CLAIM.key(volume.claim().0, volume.claim().1));
+                AffectedKeys { keys: claim.collect(), is_news: true }
+            }
             resource if resource.ends_with(&*VOLUME_SNAPSHOT.group) => {
                 let mut keys = snapshot::affected(snap, key, object);
                 keys.extend(waiting(snap));
@@ -325,6 +334,11 @@ impl Provisioner {
             let patched =
                 self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "", PatchKind::Strategic, &body).await;
             patched.map_err(|status| failed(&status.message))?;
+        }
+        if class.provisioner == replicated_api::PROVISIONER
+            && !self.replicate(snap, claim, &mut new).await.map_err(|why| failed(&why))?
+        {
+            return Err(Failure::InProgress);
         }
         let adoption = self.retain_if_adopted(claim, &mut new).await;
         let answer = if let Err(status) = &adoption {
@@ -456,12 +470,9 @@ impl Provisioner {
         let failed = |why: String| self.report_failure(claim, "VolumeResizeFailed", why);
         let size = claim.spec.resources.requests.get("storage").unwrap_or_default();
         if wanted > volume::bytes(&volume.spec.capacity) {
-            let Some((node, request)) = volume::expansion(snap, &volume, wanted) else {
-                return Err(failed(format!("the node of volume {} is gone", volume.name())));
-            };
-            let resized = self.ask_node(&node, &request).await;
-            resized
-                .map_err(|status| failed(format!("resize volume {} on {node}: {}", volume.name(), status.message)))?;
+            if !self.resize(snap, &volume, wanted).await.map_err(failed)? {
+                return Err(Failure::InProgress);
+            }
             // A volume that has moved meanwhile has another directory to resize.
             let revision = volume.object().revision().to_string();
             let body = json!({"metadata": {"resourceVersion": revision}, "spec": {"capacity": {"storage": size}}});
@@ -478,6 +489,24 @@ impl Provisioner {
         let message = format!("Resized volume {} to {size}", volume.name());
         self.recorder.record(ObjectEvent::normal(reference(claim), "VolumeResizeSuccessful", message));
         Ok(())
+    }
+
+    /// Returns whether the volume has the size now.
+    async fn resize(&self, snap: &Snapshot, volume: &ObjectView<PersistentVolume>, bytes: u64) -> Result<bool, String> {
+        if let Some(name) = replicated_api::name_of(volume) {
+            let replicated =
+                ReplicatedVolume::find(snap, &name).ok_or_else(|| format!("ReplicatedVolume {name} is gone"))?;
+            return self
+                .grow(&replicated, bytes)
+                .await
+                .map_err(|why| format!("resize volume {}: {why}", volume.name()));
+        }
+
+        let Some((node, request)) = volume::expansion(snap, volume, bytes) else {
+            return Err(format!("the node of volume {} is gone", volume.name()));
+        };
+        let resized = self.ask_node(&node, &request).await;
+        resized.map(|_| true).map_err(|status| format!("resize volume {} on {node}: {}", volume.name(), status.message))
     }
 
     /// Deletes a released volume, unless its reclaim policy is `Retain`.
@@ -498,7 +527,9 @@ impl Provisioner {
         let failed = |why: String| self.report_failure(volume, "VolumeFailedDelete", why);
         self.confirm_unwanted(volume).await?;
 
-        if let Some((node, request)) = volume::removal(snap, volume).map_err(failed)? {
+        if let Some(name) = replicated_api::name_of(volume) {
+            self.retire(snap, volume, &name).await?;
+        } else if let Some((node, request)) = volume::removal(snap, volume).map_err(failed)? {
             if let Some(other) = reclaim::kept_in(snap, &node, &request.path) {
                 let message = format!("{} is not erased: volume {} has data in it", request.path, other.name());
                 self.record_event(&PERSISTENT_VOLUME, volume.object(), EventType::Warning, "DirectoryKept", message);

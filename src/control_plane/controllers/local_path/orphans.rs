@@ -14,6 +14,7 @@ use skiff_object::TreePath;
 use skiff_object::kind::NODE;
 use skiff_object::view::{Node, PersistentVolume, StorageClass};
 use skiff_volume_api::relocation;
+use skiff_volume_api::replicated::{COPIES_DIR, REPLICATED_VOLUME, ReplicatedVolume};
 
 const DIRS_PER_REQUEST: usize = 64;
 const PATHS_IN_EVENT_MAX: usize = 4;
@@ -49,7 +50,7 @@ impl Provisioner {
 
     async fn find_orphans(&self, node: &str) -> Result<Vec<String>, Failure> {
         let before = self.cache.snapshot();
-        if !unlisted::is_cached(&before, &SNAPSHOT_CONTENT) {
+        if !unlisted::is_cached(&before, &SNAPSHOT_CONTENT) || !unlisted::is_cached(&before, &REPLICATED_VOLUME) {
             return Err(Failure::Error("the cache has no snapshots yet".into()));
         }
         let bases = self.config().bases(node).into_iter();
@@ -98,7 +99,7 @@ fn classify(snap: &Snapshot, listed: Vec<String>) -> Findings {
             || name.starts_with("pvc-")
             || ((has_pattern || is_snapshot) && !name.starts_with('.') && name != "lost+found");
 
-        if name == snapshot::DIR && !is_snapshot {
+        if (name == snapshot::DIR || name == COPIES_DIR) && !is_snapshot {
             findings.parents.push(text);
         } else if is_ours && !is_named_after_object(snap, name) && !known.iter().any(|other| other == path) {
             let is_parent = known.iter().any(|other| other.starts_with(path));
@@ -125,7 +126,8 @@ fn known_paths(snap: &Snapshot) -> Vec<PathBuf> {
     let records = all.iter().filter_map(|volume| relocation::records(volume.meta()).ok()).flatten();
     let in_progress = records.flat_map(|record| [record.source.plain_path(), record.target.plain_path()]);
     let snapshots = reclaim::kept_snapshots(snap).into_iter().map(|handle| handle.path);
-    volumes.chain(in_progress).chain(snapshots).map(PathBuf::from).collect()
+    let copies = ReplicatedVolume::all(snap).into_iter().flat_map(|it| it.status.copies).map(|copy| copy.path);
+    volumes.chain(in_progress).chain(snapshots).chain(copies).map(PathBuf::from).collect()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use skiff_object::kind::{CONFIG_MAP, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::view::StorageClass;
 use skiff_object::{Tree, TreePath};
 use skiff_volume_api::relocation::Place;
+use skiff_volume_api::replicated::{self, ReplicatedVolume, Seat};
 
 pub use super::reclaim::is_unwanted;
 pub use crate::shared::unlisted::is_cached;
@@ -31,7 +32,10 @@ impl Placement {
     pub fn place_of(&self, snap: &Snapshot, volume: &Volume) -> Option<Place> {
         volume.required_nodes()?;
         let node = node_of(snap, volume);
-        let path = self.0.mark_base(&node, &path_of(volume)?);
+        let path = match replicated::name_of(volume) {
+            Some(name) => replicated::marked_files_path(&name),
+            None => self.0.mark_base(&node, &path_of(volume)?),
+        };
         Some(Place { node, path })
     }
 
@@ -55,6 +59,13 @@ impl Placement {
         let claim = volume.spec.claim_ref.as_ref().map(|claim| format!("{}_{}", claim.namespace, claim.name));
         let name = format!("{:.64}_{id}_{:.120}", volume.name(), claim.unwrap_or_default());
         Ok(Place { node: node.into(), path: format!("{}{BASE_END}{name}", base.path) })
+    }
+
+    /// Where a backup of a replicated volume puts its temporary files, which would not fit into the volume.
+    pub fn staging_path(snap: &Snapshot, volume: &Volume) -> Option<String> {
+        let replicated = ReplicatedVolume::of(snap, volume)?;
+        let (copies, name) = replicated.status.at(Seat::Owner)?.path.rsplit_once('/')?;
+        Some(format!("{copies}{BASE_END}{name}"))
     }
 
     /// Whether the volume at `place` is in `node_path`, or without that in a directory where its node would put it now.
@@ -116,7 +127,12 @@ fn wanted_base(snap: &Snapshot, volume: &Volume, node_path: &str) -> String {
 }
 
 fn parameter(snap: &Snapshot, volume: &Volume, name: &str) -> String {
-    let Some(class) = snap.find::<StorageClass>("", volume.class_name()) else { return String::new() };
+    class_parameter(snap, volume.class_name(), name)
+}
+
+/// Returns an empty text if the storage class does not have the parameter.
+pub fn class_parameter(snap: &Snapshot, class: &str, name: &str) -> String {
+    let Some(class) = snap.find::<StorageClass>("", class) else { return String::new() };
     let tree = class.object().tree();
     let maps = [tree.map("parameters"), tree.map("metadata.annotations")];
     maps.into_iter().flatten().find_map(|map| map.get(name)).and_then(Tree::as_str).unwrap_or_default().to_owned()

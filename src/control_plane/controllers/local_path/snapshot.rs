@@ -21,6 +21,7 @@ use skiff_object::local_volume::{Action, Done, LocalVolume};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, PersistentVolume};
 use skiff_object::{Key, ObjectRef, Quantity, Timestamp, Tree, TreePath};
+use skiff_volume_api::replicated;
 
 const FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 /// Keeps a deleted snapshot until its restores are complete and its content is being deleted.
@@ -161,6 +162,11 @@ fn take(snap: &Snapshot, snapshot: &ObjectRef, tree: &Tree) -> Step {
         Err(SourceError::Foreign) if !tree.has("spec.volumeSnapshotClassName") => return Step::Nothing,
         Err(error) => return fail(format!("cannot take a snapshot of claim {claim:?}: {error}")),
     };
+    if replicated::name_of(&volume).is_some() {
+        return fail(format!(
+            "claim {claim:?} has a replicated volume, which has no snapshots: use `skiff volume backup`"
+        ));
+    }
     let name = local::content_name(snapshot);
     let Some(handle) = location(snap, &volume, &name) else {
         return fail(format!("the node of volume {} is gone", volume.name()));

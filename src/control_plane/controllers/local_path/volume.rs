@@ -11,6 +11,7 @@ use skiff_object::local_volume::{Action, LocalVolume};
 use skiff_object::tree::json;
 use skiff_object::view::{Amounts, Node, PersistentVolume, PersistentVolumeClaim, StorageClass, storage_bytes};
 use skiff_object::{Tree, TreePath};
+use skiff_volume_api::replicated;
 
 const HOST_NAME: &str = "kubernetes.io/hostname";
 /// The annotation in which k3s's provisioner also records the node.
@@ -27,9 +28,9 @@ pub struct NewVolume {
     pub volume: Tree,
 }
 
-/// The claim's storage class, if it uses this provisioner.
+/// The claim's storage class, if its volumes are local or replicated ones.
 pub fn class_of(snap: &Snapshot, claim: &Claim) -> Option<ObjectView<StorageClass>> {
-    claim.class(snap).filter(|class| class.provisioner == PROVISIONER)
+    claim.class(snap).filter(|class| matches!(&*class.provisioner, PROVISIONER | replicated::PROVISIONER))
 }
 
 /// The name of the volume that is made for a claim, as external provisioners choose it.
@@ -68,7 +69,9 @@ pub fn new(
 /// The volume for a claim that was deleted while it was provisioned. It is released at once, and then reclaimed like any
 /// other. `None` if files at its path could be those of an earlier claim.
 pub fn abandoned(snap: &Snapshot, claim: &Claim, config: &Config) -> Option<Tree> {
-    let new = filled_from(None, snap, claim, &class_of(snap, claim)?, config).ok()??;
+    // A replicated volume has an object of its own, which ends with its claim.
+    let class = class_of(snap, claim).filter(|class| class.provisioner == PROVISIONER)?;
+    let new = filled_from(None, snap, claim, &class, config).ok()??;
     new.request.path.contains(claim.uid()).then_some(new.volume)
 }
 

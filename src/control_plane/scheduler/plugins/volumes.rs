@@ -15,6 +15,8 @@ use skiff_object::view::{
     CsiDriver, CsiNode, CsiStorageCapacity, Node, PersistentVolume, PersistentVolumeClaim, StorageClass,
 };
 use skiff_volume_api::backups::HELD;
+use skiff_volume_api::handover::{self, Wish};
+use skiff_volume_api::replicated::{self, ReplicatedVolume};
 
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 
@@ -22,6 +24,8 @@ const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bin
 #[derive(Clone, Default)]
 pub struct PodClaims {
     bound: Vec<Volume>,
+    /// For each replicated volume, the nodes that the pod may go to. These count instead of the volume's affinity.
+    replicated: Vec<Vec<String>>,
     /// Claims that are bound once a node is chosen, the smallest first.
     unbound: Vec<OpenClaim>,
     /// The names of the claims with the access mode `ReadWriteOncePod`.
@@ -78,7 +82,7 @@ impl PodClaims {
                 wanted.exclusive.push(name);
             }
             wanted.disks.extend(disk_of(snap, &claim));
-            wanted.add_claim(claim, cluster)?;
+            wanted.add_claim(pod, claim, cluster)?;
         }
         wanted.unbound.sort_by_key(|open| open.claim.requested_bytes());
 
@@ -96,7 +100,7 @@ impl PodClaims {
             && other.uid() != pod.uid()
     }
 
-    fn add_claim(&mut self, claim: Claim, cluster: &Cluster) -> Result<(), String> {
+    fn add_claim(&mut self, pod: &PodRef, claim: Claim, cluster: &Cluster) -> Result<(), String> {
         let snap = &cluster.snap;
         if claim.is_bound() {
             let volume = snap.find::<PersistentVolume>("", &claim.spec.volume_name);
@@ -104,7 +108,10 @@ impl PodClaims {
             if let Some(holder) = volume.meta().annotation(HELD) {
                 return Err(format!("persistentvolumeclaim {:?} is held by {holder}", claim.name()));
             }
-            self.bound.push(volume);
+            match ReplicatedVolume::of(snap, &volume) {
+                Some(replicated) => self.replicated.push(nodes_with_copy(pod, &claim, &replicated, cluster)),
+                None => self.bound.push(volume),
+            }
             return Ok(());
         }
 
@@ -146,7 +153,8 @@ impl OpenClaim {
         });
 
         // The provisioner reports a source that is not there, and asks for another node once it is.
-        let source = claim.data_source().filter(|_| class.provisioner == local::PROVISIONER);
+        let source =
+            claim.data_source().filter(|_| matches!(&*class.provisioner, local::PROVISIONER | replicated::PROVISIONER));
         let source = source.and_then(|source| local::Source::find(snap, claim.namespace(), source).ok());
 
         Self { reserved: matching::reserved_volume(snap, &claim), claim, class, decided, capacities, source }
@@ -184,6 +192,19 @@ impl OpenClaim {
         }
         Ok(Binding::Provision(claim))
     }
+}
+
+fn nodes_with_copy(pod: &PodRef, claim: &Claim, volume: &ReplicatedVolume, cluster: &Cluster) -> Vec<String> {
+    let is_user = |other: &PodRef| {
+        other.uid() != pod.uid()
+            && other.pod.namespace() == claim.namespace()
+            && other.claims.iter().any(|it| it == claim.name())
+    };
+    let users =
+        cluster.pods.maybe_using(claim.namespace(), claim.name()).into_iter().filter(|(other, _)| is_user(other));
+    let occupied = Vec::from_iter(users.map(|(_, node)| cluster.at(*node).name.as_str()));
+    let nodes = handover::nodes_for_pod(volume, Wish::of(&cluster.snap, volume).as_ref(), &occupied);
+    nodes.into_iter().map(str::to_owned).collect()
 }
 
 /// The CSI volume that a claim has or will have.
@@ -258,6 +279,9 @@ pub fn reaches(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
     let Some(node) = &info.node else { return Ok(()) };
     if !attempt.volumes.bound.iter().all(|volume| is_reachable(volume, node)) {
         return Err(Refusal::unresolvable("node(s) didn't match PersistentVolume's node affinity"));
+    }
+    if !attempt.volumes.replicated.iter().all(|nodes| nodes.contains(&info.name)) {
+        return Err(Refusal::unresolvable("node(s) had no current copy of a replicated volume that is free to move"));
     }
     attempt.volumes.bindings(attempt.cluster, node).map(drop)
 }

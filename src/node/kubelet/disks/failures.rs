@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::probe;
 use crate::context::Context;
 use crate::failover::Gate;
+use crate::replicas::Replicas;
 use skiff_base::health::Fault;
 use skiff_base::mounts;
 use skiff_base::service::Scope;
@@ -60,7 +61,8 @@ struct Pending {
 }
 
 /// Needs no container runtime, which may be the first to hang.
-pub async fn watch_node(paths: &Paths, failure: &watch::Sender<Option<String>>, gate: &Gate) {
+pub async fn watch_node(paths: &Paths, failure: &watch::Sender<Option<String>>, gate: &Gate, replicas: &Replicas) {
+    let mut of_copies: BTreeMap<PathBuf, Watched> = BTreeMap::new();
     let mut all = [
         Watched::new(&paths.kubelet, probe::with_file),
         Watched::new(&paths.containerd, probe::with_file),
@@ -72,9 +74,15 @@ pub async fn watch_node(paths: &Paths, failure: &watch::Sender<Option<String>>, 
         let [kubelet, _, logs] = &all;
         let count =
             if logs.device.is_some() && logs.device == kubelet.device && logs.failure.is_none() { 2 } else { 3 };
-        join_all(all[..count].iter_mut().map(|watched| watched.look(next_round))).await;
 
-        let found = all.iter().find_map(|watched| watched.failure.clone());
+        let vital = replicas.vital_directories();
+        of_copies.retain(|dir, _| vital.contains(dir));
+        for dir in vital {
+            of_copies.entry(dir).or_insert_with_key(|dir| Watched::new(dir, probe_copies));
+        }
+        join_all(all[..count].iter_mut().chain(of_copies.values_mut()).map(|watched| watched.look(next_round))).await;
+
+        let found = all.iter().chain(of_copies.values()).find_map(|watched| watched.failure.clone());
         if *failure.borrow() != found {
             match &found {
                 Some(why) => tracing::error!("the node is not ready: {why}"),
@@ -113,6 +121,11 @@ pub async fn watch_volumes(ctx: &Context) {
         }
         sleep_until(next_round).await;
     }
+}
+
+/// Only a hang counts, because the other node takes over from a disk that fails.
+fn probe_copies(dir: &Path) -> io::Result<()> {
+    probe::without_file(dir).or(Ok(()))
 }
 
 /// An administrator may have mounted the disk of a static volume for reading only.

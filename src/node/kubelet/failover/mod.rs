@@ -11,7 +11,7 @@ mod guard_link;
 mod holder;
 pub(crate) mod killed;
 mod refusals;
-mod remains;
+pub(crate) mod remains;
 mod resets;
 mod softdog;
 mod watchdog;

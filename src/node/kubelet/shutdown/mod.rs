@@ -1,7 +1,8 @@
 //! Stops the pods of this node, in order of priority, when the machine shuts down, and all at once when it has left the cluster.
 //!
 //! Their objects stay, and they start again after the next boot as they do after a power cut. Only a pod that must not run
-//! twice fails. Nothing here waits for the API server, which may be down already.
+//! twice, or that can go on with the other copy of its volume, fails.
+//! Only the handover of such a volume waits for the API server, and not for long, since that may be down already.
 
 pub mod init;
 pub(crate) mod interrupted;
@@ -23,14 +24,16 @@ use crate::pods::manager::{Paused, Pods};
 use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
 use crate::pods::{kill, runtime};
+use crate::replicas::Replicas;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
-use skiff_object::view::SHUTTING_DOWN;
+use skiff_object::view::{Pod, SHUTTING_DOWN};
 use skiff_pod::spec::{NodePod, RestartPolicy};
 
 pub struct Shutdown {
     periods: Periods,
     obstacle: Obstacle,
+    pub(crate) replicas: Arc<Replicas>,
     /// Set when the runtime is connected.
     kubelet: OnceLock<(ContextRef, Arc<Pods>)>,
     is_attached: CancellationToken,
@@ -41,10 +44,11 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    pub(crate) fn new(periods: Periods, obstacle: Obstacle) -> Self {
+    pub(crate) fn new(periods: Periods, obstacle: Obstacle, replicas: Arc<Replicas>) -> Self {
         Self {
             periods,
             obstacle,
+            replicas,
             kubelet: OnceLock::new(),
             is_attached: CancellationToken::new(),
             is_expelled: AtomicBool::new(false),
@@ -85,13 +89,14 @@ impl Shutdown {
         for (group, &(priority, period)) in self.periods.groups().iter().enumerate() {
             let stopping = async {
                 let members = pods.pause(|pod| self.periods.group_of(pod.priority()) == group).await;
-                join_all(members.iter().map(|member| stop(ctx, pods, member, period))).await
+                join_all(members.iter().map(|member| stop(ctx, pods, &self.replicas, member, period))).await
             };
             if tokio::time::timeout(period.saturating_add(SLACK), stopping).await.is_err() {
                 tracing::warn!(priority, ?period, "some pods or their volumes did not stop in time");
             }
         }
         tracing::info!("stopped all pods");
+        self.replicas.leave().await;
         *is_done = true;
     }
 
@@ -104,7 +109,7 @@ impl Shutdown {
         self.is_expelled.store(true, Ordering::Relaxed);
 
         let members = pods.pause(|_| true).await;
-        join_all(members.iter().map(|member| stop(ctx, pods, member, Duration::MAX))).await;
+        join_all(members.iter().map(|member| stop(ctx, pods, &self.replicas, member, Duration::MAX))).await;
     }
 
     /// Starts the pods again that [`Self::expel`] has stopped.
@@ -131,6 +136,7 @@ impl Shutdown {
         {
             tracing::info!("the shutdown was cancelled: starting the pods again");
             ctx.recorder.record(Notice::Cancelled.event(&ctx.config.node_name));
+            self.replicas.stay();
             if !self.is_expelled.load(Ordering::Relaxed) {
                 crate::failover::set_stopping(false);
                 pods.resume();
@@ -156,16 +162,23 @@ impl Notice {
     }
 }
 
-async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
+async fn stop(ctx: &Context, pods: &Pods, replicas: &Replicas, member: &Paused, period: Duration) {
     let pod = &member.pod;
     let grace_seconds = pod.grace_seconds().min(period.as_secs().try_into().unwrap_or(i64::MAX));
     member.until_idle().await;
+    let is_replicated = replicas.serve(ctx, pod.uid()).await;
 
     let stopped = async {
         let mut seen = runtime::look(&ctx.cri, pod.uid(), &Seen::default()).await?;
         seen.order_ips(pod, &ctx.config.node_ips());
         if seen.running().next().is_some() && !pod.metadata.is_deleting() {
-            mark_interrupted(ctx, pods, pod, &seen, grace_seconds).await;
+            // Its controller then makes a pod on the node with the other copy.
+            let moves = is_replicated && has_controller(ctx, pod);
+            interrupted::try_to_record(&ctx.paths, pod, &seen).await;
+            if moves || pod.restart_policy() == RestartPolicy::Never {
+                let message = "Pod was terminated in response to imminent node shutdown.".to_owned();
+                pods.evict(pod, Eviction { reason: "Terminated", message, is_disruption: true, grace_seconds });
+            }
         }
         kill::pod(ctx, pod, &seen, grace_seconds).await
     };
@@ -175,18 +188,17 @@ async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
 
     // Its driver and the network are about to go. The machine would wait for a mount whose server it cannot reach.
     member.forget_volumes();
-    if let Err(error) = skiff_volumes::release(&ctx.volumes, pod.uid()).await {
+    let mut released = skiff_volumes::release(&ctx.volumes, pod.uid()).await;
+    if is_replicated && released.is_ok() {
+        released = skiff_volumes::persistent::leave_directories(&ctx.volumes, pod.uid()).await;
+    }
+    if let Err(error) = released {
         tracing::warn!(pod = %pod.display(), %error, "cannot unmount the volumes of a pod");
     }
 }
 
-async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<NodePod>, seen: &Seen, grace_seconds: i64) {
-    interrupted::try_to_record(&ctx.paths, pod, seen).await;
-
-    if pod.restart_policy() == RestartPolicy::Never {
-        let message = "Pod was terminated in response to imminent node shutdown.".to_owned();
-        pods.evict(pod, Eviction { reason: "Terminated", message, is_disruption: true, grace_seconds });
-    }
+fn has_controller(ctx: &Context, pod: &NodePod) -> bool {
+    ctx.cache.snapshot().find::<Pod>(pod.namespace(), pod.name()).is_some_and(|it| it.meta().controller().is_some())
 }
 
 #[cfg(test)]

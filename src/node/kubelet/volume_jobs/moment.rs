@@ -142,7 +142,8 @@ impl Backup<'_> {
         let Workspace { draft, room, .. } = self.new_workspace(notes).await?;
         let source = self.source.clone();
         let now = self.run.ctx.now();
-        Scope::blocking(move || Extent::attempts(&source, now, &room, draft.has_reflinks()?)).await
+        let is_beside = self.job.staging_path.is_none();
+        Scope::blocking(move || Extent::attempts(&source, now, &room, is_beside && draft.has_reflinks()?)).await
     }
 
     /// Makes a copy of one moment.
@@ -253,7 +254,7 @@ impl Backup<'_> {
     /// Replaces that of the attempt before.
     async fn new_workspace(&self, notes: &mut Notes) -> io::Result<Workspace> {
         notes.erase_workspace().await;
-        let path = self.job.path.clone();
+        let path = self.job.staging_path.as_ref().unwrap_or(&self.job.path).clone();
         let state = self.run.ctx.paths.kubelet.clone();
         let copies = self.run.ctx.volumes.volume_copies.clone();
         let workspace = Scope::blocking(move || {

@@ -18,8 +18,8 @@ pub(crate) use self::program::run;
 pub use self::program::use_programs;
 pub(crate) use self::report::Reporter;
 pub use self::report::{SOURCE_FILTER_FAILS, UNFIT_HOST_NFT};
-pub use self::table::Table;
-pub(crate) use self::table::{ApplyError, Rules};
+pub(crate) use self::table::Rules;
+pub use self::table::{ApplyError, Table};
 pub(crate) use self::transaction::Transaction;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,6 +1,6 @@
 //! One machine of the simulation, as a real DRBD resource with an address and a disk of its own in this kernel.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -15,10 +15,10 @@ use skiff_replication::local::{Device, Note};
 use skiff_replication::record::CopyId;
 use skiff_replication::status::{Settings, resource_name};
 use skiff_replication_sim::drbd::{Blocks, Operation};
-use skiff_volumes::drbd::{CopyFiles, Resource, Route};
+use skiff_volumes::drbd::{CopyFiles, DATA_OFFSET, Resource, Route};
 
 pub const RUN_DIR: &str = "/run/skiff-drbd-trial";
-const VOLUME_BYTES: u64 = 16 << 20;
+pub const VOLUME_BYTES: u64 = 16 << 20;
 const DISK_SECTORS: u64 = 64 << 11;
 const BLOCK_BYTES: usize = 4096;
 
@@ -55,16 +55,20 @@ impl Machine {
              mkfs.ext4 -q -b 4096 /dev/mapper/trial{at}; mkdir {RUN_DIR}/disk{at}; mount /dev/mapper/trial{at} {RUN_DIR}/disk{at}"
         ))?;
         let dir = PathBuf::from(format!("{RUN_DIR}/disk{at}/copy"));
-        let files = CopyFiles { id: CopyId(at as u64), dir, bytes: VOLUME_BYTES };
+        let files = CopyFiles { id: CopyId(at as u64), dir };
         Ok(Self { at, files, medium, is_disk_failing: false, writer: None })
     }
 
-    pub fn resource(&self) -> Result<Resource<'_>> {
+    pub fn resource(&self) -> Result<Resource> {
         Ok(Resource::lock(&self.files, RUN_DIR.as_ref())?)
     }
 
     pub fn device(&self) -> Result<Option<Device>> {
-        Ok(self.resource()?.device()?)
+        Ok(self.resource()?.look()?.map(|attached| attached.device))
+    }
+
+    pub fn path(&self) -> Result<PathBuf> {
+        Ok(self.resource()?.look()?.context("no resource")?.path()?)
     }
 
     pub fn is_writing(&self) -> bool {
@@ -78,8 +82,9 @@ impl Machine {
 
     /// Reads the copy's file past DRBD.
     pub fn blocks(&self) -> Result<Blocks> {
-        let data = fs::read(self.files.data())?;
-        let blocks = data[..VOLUME_BYTES as usize].chunks(BLOCK_BYTES);
+        let mut data = vec![0; VOLUME_BYTES as usize];
+        File::open(self.files.data())?.read_exact_at(&mut data, DATA_OFFSET)?;
+        let blocks = data.chunks(BLOCK_BYTES);
         Ok((0..).zip(blocks).filter(|(_, block)| block[0] != 0).map(|(number, _)| number).collect())
     }
 
@@ -88,7 +93,7 @@ impl Machine {
         match operation {
             Operation::Create(origin) => {
                 self.erase()?;
-                self.resource()?.create(origin, Note::first(CopyId(0)))?;
+                self.resource()?.create(origin, Note::first(CopyId(0)), VOLUME_BYTES)?;
             }
             Operation::Erase => self.erase()?,
             Operation::MarkIncomplete => self.resource()?.mark_incomplete()?,
@@ -101,7 +106,8 @@ impl Machine {
                 self.resource()?.down(|| Ok(drop(writer.map(JoinHandle::join))))?;
             }
             Operation::Connect(link, peer) => {
-                self.resource()?.connect(link, &Route { own: address(at), peer: address(peer), key: [7; 20] })?;
+                self.resource()?
+                    .connect(link, &Route { own: address(at), peer: address(peer), key: "07".repeat(20) })?;
             }
             Operation::Disconnect => self.resource()?.disconnect()?,
             Operation::Leave => self.leave()?,
@@ -126,7 +132,7 @@ impl Machine {
 
     /// A paused resynchronization lets the comparison see the states that it passes through.
     pub fn hold_resync(&self, is_held: bool) -> Result<()> {
-        let path = self.resource()?.path()?;
+        let path = self.path()?;
         shell(&format!("drbdsetup {} {}", if is_held { "pause-sync" } else { "resume-sync" }, path.display())).map(drop)
     }
 
@@ -142,7 +148,7 @@ impl Machine {
     }
 
     fn write(&mut self, block: u32) -> Result<()> {
-        let device = File::options().write(true).custom_flags(O_DIRECT | O_SYNC).open(self.resource()?.path()?)?;
+        let device = File::options().write(true).custom_flags(O_DIRECT | O_SYNC).open(self.path()?)?;
         let offset = u64::from(block) * BLOCK_BYTES as u64;
         self.writer =
             Some(std::thread::spawn(move || device.write_all_at(&Box::new(Block([1; BLOCK_BYTES])).0, offset)));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
-use crate::machine::{Machine, RUN_DIR, shell};
+use crate::machine::{Machine, RUN_DIR, VOLUME_BYTES, shell};
 use skiff_replication::local::{Device, Link, Note, Replication};
 use skiff_replication::record::{AttachmentId, LinkId, Origin};
 use skiff_replication_sim::drbd::Operation;
@@ -27,10 +27,7 @@ pub fn run(machines: &mut [Machine], rounds: u64) -> Result<()> {
     fs::create_dir_all(&mount)?;
 
     [Operation::Disarm, Operation::Promote].into_iter().try_for_each(|it| machines[0].apply(it))?;
-    shell(&format!(
-        "mkfs.ext4 -q {0} 12M; mount {0} {mount}; fstrim {mount} || true",
-        machines[0].resource()?.path()?.display()
-    ))?;
+    shell(&format!("mkfs.ext4 -q {0} 12M; mount {0} {mount}; fstrim {mount} || true", machines[0].path()?.display()))?;
 
     for round in 0..rounds {
         let (old, new) = if round % 2 == 0 { (0, 1) } else { (1, 0) };
@@ -40,7 +37,7 @@ pub fn run(machines: &mut [Machine], rounds: u64) -> Result<()> {
         machines[old].apply(Operation::Arm)?;
         // A connected DRBD takes writes of zeros, which make holes in both files.
         if round == 0 {
-            shell(&format!("fallocate -p -o 12M -l 4M {}", machines[old].resource()?.path()?.display()))?;
+            shell(&format!("fallocate -p -o 12M -l 4M {}", machines[old].path()?.display()))?;
         }
 
         let script = format!(
@@ -72,7 +69,7 @@ pub fn run(machines: &mut [Machine], rounds: u64) -> Result<()> {
         machines[old].apply(Operation::Cut(false))?;
         machines[old].resource()?.up(AttachmentId(round + 1))?;
 
-        let device = machines[new].resource()?.path()?;
+        let device = machines[new].path()?;
         shell(&format!("mount {0} {mount}; umount {mount}; e2fsck -fn {0}; mount {0} {mount}", device.display()))?;
         let rows = fs::read_to_string(format!("{mount}/rows"))?;
         let acknowledged = fs::read_to_string(&log)?;
@@ -84,7 +81,7 @@ pub fn run(machines: &mut [Machine], rounds: u64) -> Result<()> {
     shell(&format!("umount {mount}"))?;
     for machine in &machines[..2] {
         let file = fs::metadata(machine.files.data())?;
-        ensure!(file.blocks() * 512 >= file.len(), "a copy has lost its reserved space");
+        ensure!(file.blocks() * 512 > VOLUME_BYTES, "a copy has lost its reserved space");
     }
     Ok(())
 }

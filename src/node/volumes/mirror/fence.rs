@@ -3,6 +3,7 @@
 //! A fence is a file with the IDs of the operations that have set it. A pod that uses the directory has a file in its own
 //! directory until its containers have stopped. Both are written under the directory's lock, each only without the other.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -19,6 +20,7 @@ use skiff_object::{Tree, TreePath};
 use skiff_pod::spec::NodePod;
 use skiff_volume_api::backups::HELD;
 use skiff_volume_api::mirror::Fence;
+use skiff_volume_api::replicated::name_in;
 
 /// In the kubelet's directory.
 const DIR: &str = "volume-fences";
@@ -39,12 +41,15 @@ pub enum GuardError {
         path.display()
     )]
     Lost { volume: String, path: PathBuf },
+    #[error("the replicated PV {volume} is not available on this node: {why}")]
+    Replicated { volume: String, why: String },
 }
 
 /// Lets the pod have the PersistentVolume, or says why not.
 pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &mut Wanted) -> Result<(), VolumeError> {
     check_hold(volume)?;
-    if annotation(volume, PROVISIONED_BY) != Some(PROVISIONER) {
+    let is_replicated = matches!(&wanted.source, Source::Local { path, .. } if name_in(path).is_some());
+    if annotation(volume, PROVISIONED_BY) != Some(PROVISIONER) && !is_replicated {
         // An administrator may have written this volume to get an old directory back.
         if let Source::HostPath { path, .. } | Source::Local { path, .. } = &wanted.source {
             let state = ctx.paths.kubelet.clone();
@@ -62,6 +67,9 @@ pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &
         Source::Nfs(_) | Source::Iscsi(_) | Source::Csi(_) => return Ok(()),
     };
 
+    let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &wanted.name);
+    let gate = ctx.replicated.pass(&path, &entry, &wanted.name).await?;
+
     let lock = operations::lock(ctx, &path).await;
     let state = ctx.paths.kubelet.clone();
     let is_fenced = blocking(&path, move |path| Ok(!holders(&state, path)?.is_empty())).await?;
@@ -77,7 +85,6 @@ pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &
     let state = ctx.paths.kubelet.clone();
     let pod_dir = ctx.paths.pod(pod.uid());
     let pod_name = format!("{}/{}", pod.namespace(), pod.name());
-    let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &wanted.name);
     let data_dir = ctx.paths.data_dir().to_owned();
     let volume = wanted.name.clone();
     let entered = blocking(&path, move |path| {
@@ -94,7 +101,10 @@ pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &
         mount_points::note(&state, path);
         record_use(&pod_dir, &pod_name, path).map(Ok)
     });
-    Ok(entered.await??)
+    entered.await??;
+
+    // Whoever shuts the gate looks for the records of use afterwards, so one of the two sees the other.
+    Ok(gate.map_or(Ok(()), |gate| gate.check())?)
 }
 
 /// Whether the source of a container's mount is the directory, a part of it, or its entry in a pod's directory. Blocks.
@@ -143,14 +153,26 @@ pub(crate) fn end_uses(pod_dir: &Path) -> io::Result<()> {
     if uses.exists() { crate::mounts::remove_all(&uses) } else { Ok(()) }
 }
 
-pub(super) fn set(state: &Path, pods_dir: &Path, path: &Path, id: &str) -> io::Result<Fence> {
-    let mut pods = Vec::new();
+/// The pods that have the directory, as `NAMESPACE/NAME` by their UIDs.
+pub(crate) fn users(pods_dir: &Path, path: &Path) -> io::Result<BTreeMap<String, String>> {
+    let mut users = BTreeMap::new();
     for pod in if_exists(fs::read_dir(pods_dir))?.into_iter().flatten() {
-        match fs::read_to_string(pod?.path().join(USES_DIR).join(id_of(path))) {
+        let pod = pod?;
+        match fs::read_to_string(pod.path().join(USES_DIR).join(id_of(path))) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => (),
-            name => pods.push(name?),
+            name => drop(users.insert(pod.file_name().to_string_lossy().into_owned(), name?)),
         }
     }
+    Ok(users)
+}
+
+/// For when the pod has neither a process nor a mount of the directory.
+pub(crate) fn end_use(pod_dir: &Path, path: &Path) -> io::Result<()> {
+    if_exists(fs::remove_file(pod_dir.join(USES_DIR).join(id_of(path)))).map(drop)
+}
+
+pub(super) fn set(state: &Path, pods_dir: &Path, path: &Path, id: &str) -> io::Result<Fence> {
+    let pods = Vec::from_iter(users(pods_dir, path)?.into_values());
     if !pods.is_empty() {
         return Ok(Fence::InUse { pods });
     }

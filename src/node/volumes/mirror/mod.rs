@@ -109,6 +109,7 @@ impl Mirrors {
             Action::ReleaseOld => old_directories::release(&node.state, path)?,
             Action::ListDeleted => return Ok(encode(&old_directories::deleted::list(&node.state)?, &[])),
             Action::Undelete => old_directories::deleted::bring_back(&node.state, path)?,
+            Action::CheckReplica { bytes } => return Ok(encode(&crate::replicated::check_fitness(path, bytes), &[])),
             Action::Locate => return Ok(encode(&self.locate(path, id)?, &[])),
             Action::Read { position, pass } => return self.read(node, request, position, pass),
             Action::Fence => return Ok(encode(&fence::set(&node.state, &node.pods, path, id)?, &[])),

@@ -157,6 +157,11 @@ fn is_compatible(found: &str, wanted: &str) -> bool {
     found == wanted || (found.starts_with("ext") && wanted == "ext4")
 }
 
+/// Whether the device has anything that blkid recognizes.
+pub(super) fn has_signature(device: &Path) -> Result<bool, DeviceError> {
+    Ok(matches!(probe(device)?, Content::Filesystem(_) | Content::Other(_)))
+}
+
 fn probe(device: &Path) -> Result<Content, DeviceError> {
     // blkid also finds nothing on a device that it cannot read.
     let mut head = Vec::new();

@@ -23,7 +23,7 @@ pub fn attach(backing: &File, purpose: LoopUse) -> io::Result<(PathBuf, File)> {
     let mut attempts = 1;
     loop {
         let path = PathBuf::from(format!("/dev/loop{}", syscalls::free_loop_number(&control)?));
-        let device = File::options().read(true).write(purpose == LoopUse::Disk).open(&path);
+        let device = File::options().read(true).write(matches!(purpose, LoopUse::Disk { .. })).open(&path);
         match device.and_then(|device| syscalls::attach_loop(&device, backing, purpose).map(|()| device)) {
             Err(error) if attempts < ATTEMPTS_MAX && matches!(error.raw_os_error(), Some(EBUSY | ENXIO)) => {
                 attempts += 1

@@ -47,7 +47,7 @@ pub enum ToolError {
     /// Without the arguments, which may include a password.
     #[error("{program} failed ({status}): {output}")]
     Failed { program: String, status: ExitStatus, output: String },
-    #[error("waiting for a mkfs, fsck or mount from before skiff's restart: if it hangs, `fuser {}` names it", .0.display())]
+    #[error("waiting for a program such as mkfs, fsck or mount from before skiff's restart: if it hangs, `fuser {}` names it", .0.display())]
     StillRunning(PathBuf),
     #[error("cannot lock {}: {source}", path.display())]
     Lock { path: PathBuf, source: io::Error },

@@ -507,6 +507,15 @@ impl Pods {
         }
     }
 
+    /// A pod that waits for a replicated volume need not wait out its back-off once the node has that volume.
+    pub(crate) fn retry_claims(&self) {
+        let has_claim =
+            |pod: &NodePod| pod.spec.volumes.iter().any(|it| skiff_volumes::claims::claim_name(pod, it).is_some());
+        for worker in self.lock().values().filter(|worker| has_claim(&worker.desired)) {
+            worker.handle.signals.source_changed();
+        }
+    }
+
     fn source_changed(&self, key: &Key) {
         let is_config_map = key.resource() == "configmaps";
         for worker in self.lock().values() {

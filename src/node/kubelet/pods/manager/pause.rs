@@ -1,10 +1,11 @@
 //! Keeps the workers from acting while the machine shuts down. They still report what happens to their pods.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::Pods;
-use crate::pods::worker::Signals;
+use crate::pods::worker::{Handle, Signals};
 use skiff_pod::spec::NodePod;
 
 /// A pod that nothing will start.
@@ -35,6 +36,25 @@ impl Pods {
         let unknown = unknown.into_values().filter(is_chosen);
         paused.extend(unknown.map(|pod| Paused { pod: Arc::new(pod), worker: None }));
         paused
+    }
+
+    /// Pauses these pods alone, until [`Self::resume_only`].
+    pub(crate) fn pause_only(&self, uids: &BTreeSet<String>) -> Vec<Paused> {
+        let workers = self.lock();
+        let pause = |handle: &Handle| {
+            handle.updates.send_modify(|update| update.is_paused = true);
+            Paused { pod: handle.updates.borrow().pod.clone(), worker: Some(handle.signals.clone()) }
+        };
+        uids.iter().filter_map(|uid| workers.get(uid)).map(|worker| pause(&worker.handle)).collect()
+    }
+
+    /// They stay paused if the machine is shutting down.
+    pub(crate) fn resume_only(&self, uids: &BTreeSet<String>) {
+        let workers = self.lock();
+        let is_paused = self.pauses_new.load(Relaxed);
+        for worker in uids.iter().filter_map(|uid| workers.get(uid)) {
+            worker.handle.updates.send_modify(|update| update.is_paused = is_paused);
+        }
     }
 
     pub(crate) fn resume(&self) {

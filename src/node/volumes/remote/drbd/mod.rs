@@ -1,8 +1,9 @@
 //! Takes the steps of [`skiff_replication`] with DRBD 8.4, through the host's drbd-utils. Blocks.
 //!
-//! Nothing here decides. No pod uses it yet: `docs/development/design/replication.md` says what is missing.
+//! Nothing here decides, and nothing here reads or writes the DRBD device, whose I/O may be suspended.
 
 mod files;
+pub mod filesystem;
 mod helper;
 
 use std::fs::{self, File};
@@ -11,15 +12,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use super::loop_device;
-use super::tools::{MountLock, ToolError};
+use super::tools::{self, MountLock, ToolError};
 use crate::syscalls::{self, LoopUse};
 use crate::volume_dir::if_exists;
-pub use files::CopyFiles;
+pub use files::{CopyFiles, DATA_OFFSET};
 use skiff_base::fs::{FileError, remove_if_exists, write_atomic};
-use skiff_replication::local::{Device, Note, Role};
+use skiff_replication::local::{Device, Link, Note, Role};
 use skiff_replication::record::{AttachmentId, LinkId, Origin};
-use skiff_replication::status::{self, Settings, Status, UnknownState};
+use skiff_replication::status::{self, Figures, Settings, Status, UnknownState};
 
 const MODULE_VERSION: &str = "/sys/module/drbd/version";
 /// Other users of DRBD number their devices from 0, or from 1,000.
@@ -28,8 +31,14 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// These aim at a pause of writes below 10 s when the standby dies or hangs. Timeouts are in tenths of a second.
 const LINK_OPTIONS: &str = "--protocol=C --timeout=25 --ko-count=3 --ping-int=3 --ping-timeout=20 --connect-int=3 \
-    --cram-hmac-alg=sha256";
+    --cram-hmac-alg=sha256 --verify-alg=crc32c";
+/// With its defaults, DRBD resynchronizes a busy volume with 250 KiB/s.
+const DISK_OPTIONS: &str = "--on-io-error=detach --c-fill-target=1M --c-min-rate=4M";
 const ARMED: &str = "--fencing=resource-and-stonith";
+const METADATA: LoopUse = LoopUse::Disk { offset: 0, length: DATA_OFFSET };
+const DATA: LoopUse = LoopUse::Disk { offset: DATA_OFFSET, length: 0 };
+
+static CHOOSING_MINOR: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, thiserror::Error)]
 pub enum DrbdError {
@@ -45,6 +54,8 @@ pub enum DrbdError {
     Version(String),
     #[error("the module drbd calls {} instead of drbdadm: remove its parameter usermode_helper", .0.display())]
     Helper(PathBuf),
+    #[error("the kernel has no module drbd: install the package that has it, such as linux-modules-extra on Ubuntu")]
+    NoModule(#[source] ToolError),
     #[error("{} has a copy already", .0.display())]
     Exists(PathBuf),
     #[error("the copy is not attached")]
@@ -53,18 +64,27 @@ pub enum DrbdError {
     StillAttached,
 }
 
+/// A resource as the kernel has it.
+#[derive(Clone, Copy, Debug)]
+pub struct Attached {
+    pub device: Device,
+    pub figures: Figures,
+    /// A resource has none if its creation was interrupted.
+    pub minor: Option<u32>,
+}
+
 /// The two ends of a link, and the volume's key.
 pub struct Route {
     pub own: SocketAddr,
     pub peer: SocketAddr,
-    pub key: [u8; 20],
+    pub key: String,
 }
 
 /// The right to look at a copy's resource and to change it. It has to be held from the read of the record on.
 ///
 /// A `drbdsetup` that outlives skiff keeps the lock, so no old command can follow a new decision.
-pub struct Resource<'a> {
-    files: &'a CopyFiles,
+pub struct Resource {
+    pub files: CopyFiles,
     programs: MountLock,
     /// The configuration for `drbdadm`.
     config: PathBuf,
@@ -82,68 +102,97 @@ impl Drop for OpenLoop {
     }
 }
 
-/// Loads the module, and fails if skiff cannot rely on it.
-pub fn prepare_kernel() -> Result<(), DrbdError> {
-    if !Path::new(MODULE_VERSION).exists() {
-        // The number sizes the module's reserve of memory, and does not limit the devices.
-        super::tools::run("modprobe", &["drbd", "minor_count=4"], Some(COMMAND_TIMEOUT))?;
-    }
-    let version = fs::read_to_string(MODULE_VERSION).map_err(failed(MODULE_VERSION.as_ref()))?;
-    if !version.starts_with("8.4.") {
-        return Err(DrbdError::Version(version.trim().to_owned()));
-    }
-    helper::check()
-}
-
-impl<'a> Resource<'a> {
-    /// `run_dir` is in memory, so that a failed disk keeps no step from being taken.
-    pub fn lock(files: &'a CopyFiles, run_dir: &Path) -> Result<Self, DrbdError> {
-        let config = run_dir.join(format!("{:016x}.res", files.id.0));
-        Ok(Self { files, programs: MountLock::acquire(&config)?, config })
-    }
-
-    pub fn device(&self) -> Result<Option<Device>, DrbdError> {
-        let events = self.events()?;
-        let Some(status) = Status::find(&events, self.files.id) else { return Ok(None) };
-        Ok(Some(status.device(Settings(&self.setup(&["show", status.name])?))?))
-    }
-
+impl Attached {
     /// The block device, which only a primary can open.
     pub fn path(&self) -> Result<PathBuf, DrbdError> {
-        Ok(format!("/dev/drbd{}", self.find()?.1).into())
+        Ok(format!("/dev/drbd{}", self.minor.ok_or(DrbdError::NotAttached)?).into())
+    }
+}
+
+/// Fails unless skiff could rely on this machine's DRBD. It does not load the module, which takes memory.
+pub fn check_host() -> Result<(), DrbdError> {
+    ["drbdsetup", "drbdmeta", "drbdadm", "mkfs.ext4", "resize2fs", "blkid"]
+        .into_iter()
+        .map(tools::require)
+        .try_for_each(|found| found.map(drop))?;
+    if is_loaded() {
+        return check_version().and_then(|()| helper::check());
+    }
+    let version = tools::run("modinfo", &["-F", "version", "drbd"], Some(COMMAND_TIMEOUT));
+    known_version(&version.map_err(DrbdError::NoModule)?)
+}
+
+/// Loads the module. After a failure, the kernel has no resource of skiff.
+pub fn prepare_kernel() -> Result<(), DrbdError> {
+    if !is_loaded() {
+        check_host()?;
+        // The number sizes the module's reserve of memory, and does not limit the devices.
+        tools::run("modprobe", &["drbd", "minor_count=4"], Some(COMMAND_TIMEOUT))?;
+    }
+    check_version()
+}
+
+pub fn is_loaded() -> bool {
+    Path::new(MODULE_VERSION).exists()
+}
+
+fn check_version() -> Result<(), DrbdError> {
+    known_version(&fs::read_to_string(MODULE_VERSION).map_err(failed(MODULE_VERSION.as_ref()))?)
+}
+
+fn known_version(version: &str) -> Result<(), DrbdError> {
+    if version.starts_with("8.4.") { Ok(()) } else { Err(DrbdError::Version(version.trim().to_owned())) }
+}
+
+impl Resource {
+    /// `run_dir` is in memory, so that a failed disk keeps no step from being taken.
+    pub fn lock(files: &CopyFiles, run_dir: &Path) -> Result<Self, DrbdError> {
+        let config = run_dir.join(format!("{}.res", files.id));
+        Ok(Self { files: files.clone(), programs: MountLock::acquire(&config)?, config })
     }
 
-    pub fn create(&self, origin: Origin, note: Note) -> Result<(), DrbdError> {
-        let (disk, _open) = self.loop_on(&self.files.allocate()?)?;
+    /// Returns `None` if the kernel has no resource for the copy.
+    pub fn look(&self) -> Result<Option<Attached>, DrbdError> {
+        let events = self.events()?;
+        let Some(status) = Status::find(&events, self.files.id) else { return Ok(None) };
+        let device = status.device(Settings(&self.setup(&["show", status.name])?))?;
+        Ok(Some(Attached { device, figures: status.figures(), minor: status.minor() }))
+    }
+
+    pub fn create(&self, origin: Origin, note: Note, bytes: u64) -> Result<(), DrbdError> {
+        let (metadata, _open) = self.loop_on(&self.files.allocate(bytes)?, METADATA)?;
         let dump = self.config.with_extension("md");
-        write_atomic(&dump, self.files.first_metadata(origin).as_bytes(), 0o600)?;
-        self.meta(&disk, &["restore-md", &dump.to_string_lossy()])?;
+        write_atomic(&dump, files::first_metadata(origin, bytes).as_bytes(), 0o600)?;
+        self.meta(&metadata, &["restore-md", &dump.to_string_lossy()])?;
         remove_if_exists(&dump)?;
         self.files.create_note(note)
     }
 
-    /// The copy must have no resource. Empty fields leave the generations as they are.
+    /// The copy must have no resource.
     pub fn mark_incomplete(&self) -> Result<(), DrbdError> {
-        let (disk, _open) = self.loop_on(&self.files.open()?)?;
-        self.meta(&disk, &["apply-al"])?;
-        self.meta(&disk, &["set-gi", "::::0:0"])
+        self.set_flags("0:0")
+    }
+
+    /// Takes [`Self::mark_incomplete`] back, for a copy that a person has chosen. The copy must have no resource.
+    pub fn mark_complete(&self) -> Result<(), DrbdError> {
+        self.set_flags("1:1")
     }
 
     /// If this is interrupted, the resource has no disk, and the protocol removes it.
     pub fn up(&self, attachment: AttachmentId) -> Result<(), DrbdError> {
-        let (disk, _open) = self.loop_on(&self.files.open()?)?;
-        self.meta(&disk, &["apply-al"])?;
+        let file = self.files.open()?;
+        let (metadata, _open_metadata) = self.loop_on(&file, METADATA)?;
+        let (disk, _open_disk) = self.loop_on(&file, DATA)?;
+        self.meta(&metadata, &["apply-al"])?;
 
         let name = status::resource_name(self.files.id, attachment);
-        let taken = Vec::from_iter(status::minors(&self.events()?));
-        let minor = (MINOR_MIN..).find(|minor| !taken.contains(minor)).unwrap_or(MINOR_MIN);
         self.setup(&["new-resource", &name, "--on-no-data-accessible=suspend-io"])?;
-        self.setup(&["new-minor", &name, &minor.to_string(), "0"])?;
+        let minor = self.new_minor(&name)?;
         helper::register(&self.config, &name, minor)?;
 
-        let size = format!("--size={}s", self.files.sectors());
-        self.setup(&["attach", &minor.to_string(), &disk, &disk, "internal", &size, ARMED, "--on-io-error=detach"])?;
-        Ok(())
+        let minor = minor.to_string();
+        let arguments = ["attach", &minor, &disk, &metadata, "flexible", ARMED].into_iter();
+        self.setup(&Vec::from_iter(arguments.chain(DISK_OPTIONS.split_whitespace()))).map(drop)
     }
 
     /// Removes the resource, and leaves its disk as a power cut would.
@@ -151,18 +200,36 @@ impl<'a> Resource<'a> {
     /// Every process that uses the device must have been sent SIGKILL, because its suspended writes complete here.
     /// `release` then waits for those processes, and unmounts.
     pub fn down(&self, release: impl FnOnce() -> io::Result<()>) -> Result<(), DrbdError> {
-        let events = self.events()?;
-        let Some(status) = Status::find(&events, self.files.id) else { return Ok(()) };
-        self.disconnect()?;
-
-        if self.device()?.is_some_and(|device| device.role == Role::Primary) {
+        let Some(Attached { device, minor, .. }) = self.look()? else { return Ok(()) };
+        if device.link != Link::StandAlone {
+            self.disconnect()?;
+        }
+        if device.role == Role::Primary {
             self.detach()?;
             self.resume()?;
         }
         release().map_err(failed(&self.files.dir))?;
 
-        self.setup(&["down", status.name])?;
-        status.minor().map_or(Ok(()), |minor| helper::unregister(&self.config, status.name, minor))
+        let name = status::resource_name(self.files.id, device.attachment);
+        self.setup(&["down", &name])?;
+        minor.map_or(Ok(()), |minor| helper::unregister(&self.config, &name, minor))
+    }
+
+    /// Shows DRBD that the copy's file has grown. The device follows at the next connection, or with [`Self::resize`].
+    pub fn offer_space(&self) -> Result<(), DrbdError> {
+        let settings = self.setup(&["show", &self.find()?.0])?;
+        let disk = Path::new(Settings(&settings).disk().ok_or(DrbdError::NotAttached)?);
+        File::open(disk).and_then(|disk| syscalls::grow_loop(&disk)).map_err(failed(disk))
+    }
+
+    /// Grows a connected device as far as both copies allow. The new space has zeros in both, so nothing is copied.
+    pub fn resize(&self) -> Result<(), DrbdError> {
+        self.on_minor("resize", &["--assume-clean"])
+    }
+
+    /// Begins to compare the copies. DRBD marks the blocks that differ.
+    pub fn compare(&self) -> Result<(), DrbdError> {
+        self.on_minor("verify", &["--start=0"])
     }
 
     pub fn connect(&self, link: LinkId, route: &Route) -> Result<(), DrbdError> {
@@ -228,8 +295,22 @@ impl<'a> Resource<'a> {
         Ok(())
     }
 
-    fn loop_on(&self, data: &File) -> Result<(String, OpenLoop), DrbdError> {
-        let (path, device) = loop_device::attach(data, LoopUse::Disk).map_err(failed(&self.files.data()))?;
+    /// Empty fields leave the generations as they are.
+    fn set_flags(&self, flags: &str) -> Result<(), DrbdError> {
+        let (metadata, _open) = self.loop_on(&self.files.open()?, METADATA)?;
+        self.meta(&metadata, &["apply-al"])?;
+        self.meta(&metadata, &["set-gi", &format!("::::{flags}")])
+    }
+
+    fn new_minor(&self, name: &str) -> Result<u32, DrbdError> {
+        let _alone = CHOOSING_MINOR.lock();
+        let taken = Vec::from_iter(status::minors(&self.events()?));
+        let minor = (MINOR_MIN..).find(|minor| !taken.contains(minor)).unwrap_or(MINOR_MIN);
+        self.setup(&["new-minor", name, &minor.to_string(), "0"]).map(|_| minor)
+    }
+
+    fn loop_on(&self, file: &File, part: LoopUse) -> Result<(String, OpenLoop), DrbdError> {
+        let (path, device) = loop_device::attach(file, part).map_err(failed(&self.files.data()))?;
         let device = OpenLoop(device);
 
         // A discard would give the reserved space away.
@@ -258,7 +339,7 @@ impl<'a> Resource<'a> {
 
     /// `-` stands for no minor, since the disk is not attached.
     fn meta(&self, disk: &str, command: &[&str]) -> Result<(), DrbdError> {
-        let arguments = [&["--force", "-", "v08", disk, "internal"], command].concat();
+        let arguments = [&["--force", "-", "v08", disk, "flex-external"], command].concat();
         Ok(self.programs.run("drbdmeta", &arguments, None).map(drop)?)
     }
 }
