@@ -28,7 +28,9 @@ WantedBy=multi-user.target
 UNIT
   # Otherwise drbdadm tries to report each new resource to its makers.
   sed -i 's/usage-count .*;/usage-count no;/' /etc/drbd.d/global_common.conf
-  systemctl enable --quiet --now trial-disk trial-log 2>/dev/null
+  # A reload takes an emulated machine seconds, and new units need none.
+  systemctl enable --quiet --no-reload trial-disk trial-log
+  systemctl start trial-disk trial-log
 }
 
 # The table of the device mapper is in memory, so a broken disk works again after a boot.
