@@ -13,7 +13,7 @@
 #
 # With --keep, the machines stay in DIR after a failure, and the same command goes on at the step that failed.
 # `run.sh --remove DIR` ends them.
-# Needs root, busybox-static, nft, restic and kubectl. Variables: SKIFF_BINARY, KUBECTL, and those of tools/vm.sh.
+# Needs root, busybox-static, nft, restic and kubectl, and postgresql for a page that runs it. Variables: SKIFF_BINARY, KUBECTL, and those of tools/vm.sh.
 set -euo pipefail
 sources=$(realpath "$(dirname "$0")/../../..")
 # For each block and each expectation.
@@ -35,6 +35,21 @@ substitute() {
 vm() { SKIFF_VM_DIR=$dir "$sources/tools/vm.sh" "$@" </dev/null; }
 in_network() { ip netns exec skiffvm "$@"; }
 
+# Has what a page uses of the public image of that name, from this host's PostgreSQL.
+make_postgres_image() {
+  local home program files=()
+  home=$(find /usr/lib/postgresql -mindepth 1 -maxdepth 1 | sort -V | tail -n 1 | grep .) || fail "install postgresql"
+  mkdir "$dir/postgres"
+  for program in initdb postgres psql; do
+    printf '#!/bin/sh\nexec %s "$@"\n' "$home/bin/$program" | install /dev/stdin "$dir/postgres/$program"
+    files+=("$home/bin/$program" "$dir/postgres/$program=/usr/bin/$program")
+  done
+  echo 'postgres:x:999:999::/tmp:/bin/sh' >"$dir/postgres/passwd"
+  files+=("$dir/postgres/passwd=/etc/passwd" "$home"/lib/{plpgsql,dict_snowball}.so "/usr/share/postgresql/${home##*/}")
+  "$sources/tools/lab/mkimage" postgres:17 "$dir/postgres.tar" "${files[@]}" >/dev/null
+  rm -r "$dir/postgres"
+}
+
 # The machines' common disk. Copying these files through ssh would take minutes.
 make_disk() {
   local images=/var/lib/skiff/agent/images
@@ -44,6 +59,7 @@ make_disk() {
   # A system for another processor brings its own BusyBox and restic. debugfs overwrites no file.
   vm read /usr/bin/busybox "$dir/busybox" || cp "$(command -v busybox)" "$dir/"
   "$sources/tools/lab/mkimage" "$image" "$dir/image.tar" --busybox "$dir/busybox" >/dev/null
+  if grep -q 'image: postgres:' "$page"; then make_postgres_image; fi
 
   # The image's NFS server listens on random ports, which can be WireGuard's.
   env -C "$dir" debugfs -w -f - base.img >/dev/null 2>&1 <<COMMANDS
@@ -51,6 +67,7 @@ mkdir /var/lib/skiff
 mkdir /var/lib/skiff/agent
 mkdir $images
 write image.tar $images/image.tar
+write postgres.tar $images/postgres.tar
 write restic /usr/bin/restic
 write install.sh /root/install.sh
 write skiff /root/skiff
@@ -58,7 +75,7 @@ rm /etc/systemd/system/multi-user.target.wants/nfs-server.service
 COMMANDS
   # debugfs exits with 0 whatever happens.
   debugfs -R 'cat /root/skiff' "$dir/base.img" 2>/dev/null | cmp -s - "$dir/skiff" || fail "cannot write to $dir/base.img"
-  rm "$dir"/{image.tar,busybox,restic,install.sh,skiff}
+  rm -f "$dir"/{image.tar,postgres.tar,busybox,restic,install.sh,skiff}
 }
 
 make_laptop() {

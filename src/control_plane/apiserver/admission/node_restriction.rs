@@ -45,7 +45,7 @@ const CLAIM_FIELDS: &[&str] = &[
 ];
 /// What the two nodes of a replicated volume write in its status.
 const SEAT_FIELDS: &[&str] =
-    &["record", "ownerNode", "standbyNode", "filesystemBytes", "comparisonTime", "hadDifferences"];
+    &["record", "ownerNode", "standbyNode", "filesystemBytes", "unpairedTime", "comparisonTime", "hadDifferences"];
 const KUBELET_SIGNERS: &[&str] = &["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
 /// Volume sources that refer to no API object, apart from the Secrets that some can name.
 const SELF_CONTAINED_VOLUMES: &[&str] = &[
@@ -117,7 +117,7 @@ fn check(on: &Attributes<'_>, node: &str, object: &Tree) -> Result<(), String> {
         ("nodes", _) => check_node(on, node, object),
         ("persistentvolumeclaims", "status") => check_claim_status(on, node, object),
         ("persistentvolumeclaims", _) => Err("may only update PVC status".into()),
-        ("replicatedvolumes.volume.skiff.io", _) => check_replicated_volume(on, node, object),
+        ("replicatedvolumes.volume.skiff.io", _) => check_replicated_volume(on.old, node, object),
         ("serviceaccounts", "token") => check_token(on, node, object),
         ("leases.coordination.k8s.io", _) => {
             if on.namespace != "kube-node-lease" {
@@ -265,8 +265,8 @@ fn check_claim_status(on: &Attributes<'_>, node: &str, claim: &Tree) -> Result<(
 
 /// A node may write the reports of its own copies. Only a node that the record names may change the record, and not
 /// which copies it names. So no node can have a copy made or erased on another.
-fn check_replicated_volume(on: &Attributes<'_>, node: &str, volume: &Tree) -> Result<(), String> {
-    let Some(old) = on.old else { return Err("may only update the status of a ReplicatedVolume".into()) };
+fn check_replicated_volume(old: Option<&Tree>, node: &str, volume: &Tree) -> Result<(), String> {
+    let Some(old) = old else { return Err("may only update the status of a ReplicatedVolume".into()) };
     let seats = |volume: &Tree| {
         BTreeSet::from(["status.record.owner.id", "status.record.standby.id"].map(|id| volume.text(id).to_owned()))
     };
@@ -463,5 +463,25 @@ mod tests {
         {
             assert_eq!(forbidden_labels(&Tree::Null, &labels(key)), [key]);
         }
+    }
+
+    #[test]
+    fn a_node_changes_only_its_reports_and_the_record_that_names_it() {
+        let copies = [("1", "a"), ("2", "b"), ("3", "former")].map(|(id, node)| json!({"id": id, "node": node}));
+        let record = json!({"stage": "Paired", "owner": {"id": "1"}, "standby": {"id": "2"}});
+        let old = json!({"status": {"port": 1, "record": record, "copies": Vec::from(copies)}});
+        let may = |node: &str, change: &dyn Fn(&mut Tree)| {
+            let mut new = old.clone();
+            change(&mut new["status"]);
+            check_replicated_volume(Some(&old), node, &new).is_ok()
+        };
+
+        assert!(may("b", &|status| status["record"]["stage"] = "Alone".into()));
+        assert!(may("former", &|status| status["copies"][2]["report"] = json!({})));
+        assert!(!may("former", &|status| status["record"]["stage"] = "Alone".into()));
+        assert!(!may("a", &|status| status["record"]["standby"]["id"] = "3".into()));
+        assert!(!may("a", &|status| status["copies"][1]["report"] = json!({})));
+        assert!(!may("a", &|status| status["copies"][1]["fate"] = "Erased".into()));
+        assert!(!may("a", &|status| status["port"] = 22.into()));
     }
 }

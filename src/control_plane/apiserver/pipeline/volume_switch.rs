@@ -60,4 +60,14 @@ mod tests {
             assert_eq!(switch(&controller, &old), None);
         }
     }
+
+    #[test]
+    fn a_replicated_volume_changes_its_node_without_a_hold_but_not_its_path() {
+        let controller = User::named(CONTROLLER, &[]);
+        let mut old = volume("/run/skiff-volumes/a/data", "n1");
+        old.set("metadata.annotations", json!({PROVISIONED_BY: PROVISIONER}));
+        let is_switch = |path| moved(&controller, "persistentvolumes", &volume(path, "n2"), &old).is_some();
+        assert!(is_switch("/run/skiff-volumes/a/data"));
+        assert!(!is_switch("/run/skiff-volumes/b/data"));
+    }
 }

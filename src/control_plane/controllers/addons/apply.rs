@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
-use skiff_object::kind::NAMESPACE;
+use skiff_object::kind::{NAMESPACE, STORAGE_CLASS};
 use skiff_object::{Kind, Reason, Status, Tree, TreePath};
 
 use super::declarations::Action;
@@ -106,6 +106,14 @@ impl Controller {
                 progress.errors.insert(id.clone(), error);
                 continue;
             };
+
+            // A cluster may have a class of its own with the name of a packaged one.
+            let live = self.addons.cache.snapshot().object(&STORAGE_CLASS.key("", &id.name)).map(|class| class.tree());
+            let is_foreign = |live: Tree| live.text("provisioner") != object.text("provisioner");
+            if manifest.is_packaged && *kind == STORAGE_CLASS && live.is_some_and(is_foreign) {
+                progress.done.insert(id.clone(), action.clone());
+                continue;
+            }
 
             match self.apply_object(kind, id, object, action).await {
                 Ok(uid) => {
