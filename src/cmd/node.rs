@@ -144,13 +144,8 @@ impl Setup {
             gateway: self.backup_gateway.clone(),
             gate,
             missing_directories,
-            links: Links::start(
-                scope,
-                self.node.name.clone(),
-                plan.names.clone(),
-                self.network.backend,
-                plan.nftables.clone(),
-            ),
+            links: Links::new(self.node.name.clone(), plan.names.clone(), self.network.backend)
+                .start(scope, plan.nftables.clone()),
         };
         let shutdown = skiff_kubelet::start(scope, self.kubelet(scope, problems), shared);
         let proxies = plan.proxies(&self.ips.borrow());

@@ -362,7 +362,9 @@ impl StatusLine {
 /// Leaves out empty names and switches that are off, as a manifest would.
 fn without_defaults(mut spec: Value) -> Value {
     if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|_, value| value.as_str() != Some("") && value.as_bool() != Some(false));
+        // Without this switch, a volume stays what it is.
+        let is_off = |name: &str, value: &Value| value.as_bool() == Some(false) && name != "replicated";
+        fields.retain(|name, value| value.as_str() != Some("") && !is_off(name, value));
     }
     spec
 }

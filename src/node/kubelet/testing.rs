@@ -12,6 +12,8 @@ use crate::config::ServingTls;
 use crate::plugins::server;
 use skiff_base::clock::ManualClock;
 use skiff_client::{Backend, WatchSelector, WatchStream};
+use skiff_network::KernelNames;
+use skiff_network::replication::Links;
 use skiff_object::kind::POD;
 use skiff_object::{
     Answer, Call, Kind, List, Object, ObjectRef, Reason, Reply, Revision, Status, Tree, TreePath, User, Verb,
@@ -91,7 +93,7 @@ impl TestNode {
             pressures: Arc::new(evict::pressure::Pressures::lasting(Duration::ZERO)),
             obstacle: Default::default(),
             devices: Default::default(),
-            shutdown: Arc::new(Shutdown::new(Default::default(), Default::default())),
+            shutdown: Arc::new(Shutdown::new(Default::default(), Default::default(), no_replicas())),
             runtime: Default::default(),
             settled: None,
             gateway: Arc::new(NoServer),
@@ -240,4 +242,9 @@ fn settings() -> settings::Settings {
         host_devices: Vec::new(),
         reserved_cpus: None,
     }
+}
+
+pub fn no_replicas() -> Arc<Replicas> {
+    let links = Links::new("n1".into(), KernelNames::of(None), Default::default());
+    Arc::new(Replicas::new(links.into()))
 }

@@ -46,18 +46,15 @@ struct Filter {
 }
 
 impl Links {
-    /// Keeps the rules in the kernel until the scope stops.
-    pub fn start(
-        scope: &Scope,
-        node: String,
-        names: KernelNames,
-        backend: Backend,
-        kernel: monitor::Changes,
-    ) -> Arc<Self> {
+    pub fn new(node: String, names: KernelNames, backend: Backend) -> Self {
         let table = Table::new(NfFamily::INet, &names.replication_table, INPUT);
         let filter = Filter { names: names.into(), backend, links: BTreeMap::new() };
-        let links = Arc::new(Self { node, backend, state: Mutex::new((filter, table)) });
+        Self { node, backend, state: Mutex::new((filter, table)) }
+    }
 
+    /// Keeps the rules in the kernel until the scope stops.
+    pub fn start(self, scope: &Scope, kernel: monitor::Changes) -> Arc<Self> {
+        let links = Arc::new(self);
         scope.supervise_with("replication rules", (links.clone(), kernel.own), |(links, removals)| {
             Box::pin(async {
                 while !matches!(tokio::time::timeout(CHECK_INTERVAL, removals.changed()).await, Ok(Err(_))) {

@@ -76,7 +76,7 @@ pub(super) fn plan(admission: &Admission<'_>, volume: &ReplicatedVolume) -> Resu
             Some(Seat::Standby) if !volume.status.message.is_empty() => {
                 Err(Obstacle::Refused(format!("its second copy stays on node {away}: {}", volume.status.message)))
             }
-            None if away.is_empty() || volume.status.is_paired() => {
+            None if volume.status.is_served() && (away.is_empty() || volume.status.is_paired()) => {
                 let (owner, standby) = (&volume.status.owner_node, &volume.status.standby_node);
                 in_phase(
                     RelocationPhase::Completed,

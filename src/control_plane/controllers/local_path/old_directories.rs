@@ -24,6 +24,7 @@ use skiff_object::view::{Node, PersistentVolume};
 use skiff_object::{Key, Status, TreePath};
 use skiff_volume_api::mirror::{Action, ERASED, OldDirectory, Replacement};
 use skiff_volume_api::relocation::{expiring_directories, records};
+use skiff_volume_api::replicated::{ReplicatedVolume, name_in};
 
 /// While a node has old directories, and while it has none.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -172,12 +173,21 @@ impl Provisioner {
     }
 
     async fn action_for(&self, node: &str, old: &OldDirectory) -> Option<Action> {
-        let verdict = verdict(&self.cache.snapshot(), node, old);
+        let snap = self.cache.snapshot();
+        // A replicated directory is the same on each owner, and is missing there only for the time of a handover.
+        let replicated = name_in(old.replacement.path.as_ref()).and_then(|name| ReplicatedVolume::find(&snap, name));
+        let mut old = old.clone();
+        if let Some(volume) = &replicated {
+            old.replacement.node = volume.status.is_served().then(|| volume.status.owner_node.clone())?;
+        }
+
+        let verdict = verdict(&snap, node, &old);
         let is_released = match verdict {
             Verdict::Keep => false,
             Verdict::Wait => return None,
             Verdict::Ask | Verdict::AskAfterDeletion => {
-                verdict.is_met_by(self.identify(&old.replacement).await?.as_deref(), &old.replacement)
+                let found = self.identify(&old.replacement).await.filter(|it| it.is_some() || replicated.is_none())?;
+                verdict.is_met_by(found.as_deref(), &old.replacement)
             }
         };
         Some(if is_released { Action::ReleaseOld } else { Action::KeepOld })

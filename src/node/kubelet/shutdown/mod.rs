@@ -217,7 +217,8 @@ mod tests {
     async fn a_node_is_ready_again_after_a_cancelled_shutdown_and_stops_at_the_next() {
         let node = TestNode::with(Vec::new()).await;
         let obstacle = Obstacle::default();
-        let shutdown = Shutdown::new(Periods::split(DEADLINE, Duration::ZERO), obstacle.clone());
+        let shutdown =
+            Shutdown::new(Periods::split(DEADLINE, Duration::ZERO), obstacle.clone(), crate::testing::no_replicas());
         // `attach` would also ask this machine's logind.
         shutdown.kubelet.get_or_init(|| (node.ctx.clone(), Pods::new(&node.scope, node.ctx.clone())));
 
