@@ -214,8 +214,9 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
         say(format!("warning: cannot release the loop devices of raw block volumes: {error}; the next boot does"));
     }
     // First, since the unmount of a suspended volume would hang.
-    if let Err(error) = skiff_volumes::replicated::detach_all(&paths) {
-        say(format!("warning: cannot detach a replicated volume: {}; the next boot does", ErrorChain(&error)));
+    let detached = skiff_volumes::replicated::detach_all(&paths);
+    if let Err(error) = &detached {
+        say(format!("warning: cannot detach a replicated volume: {}; the next boot does", ErrorChain(error)));
     }
     // Elsewhere in the data directory, only the user mounts: a disk for images, for example.
     let [temporary, probe] = ["tmpmounts", ".overlay-probe"].map(|name| paths.containerd.join(name));
@@ -226,7 +227,7 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     }
 
     // First, so that no rule translates a connection again after it is deleted.
-    remove_tables(&names, data_dir);
+    remove_tables(&names, data_dir, detached.is_ok());
     if let Err(error) = remove_network(&names, data_dir) {
         say(format!("warning: {}; the next boot removes the pod network", ErrorChain(&*error)));
     }
@@ -345,7 +346,8 @@ async fn pod_networks(links: &Links, names: &KernelNames) -> Result<BTreeSet<IpN
     Ok(local.map(|own| own.network.trunc()).chain(remote.map(|known| known.route.to)).collect())
 }
 
-fn remove_tables(names: &KernelNames, data_dir: &Path) {
+/// The rules for replicated volumes stay for as long as a link may.
+fn remove_tables(names: &KernelNames, data_dir: &Path, are_links_down: bool) {
     let embedded = entries(&embedded_runtimes(data_dir)).into_iter().map(|version| version.join("bin/nft"));
     // An older bundle's is linked beside the binary.
     let bundled = std::env::current_exe().map(|own| own.with_file_name("nft"));
@@ -355,8 +357,8 @@ fn remove_tables(names: &KernelNames, data_dir: &Path) {
 
     let (services, policies) = (&names.table, &names.policy_table);
     let of_both = [services, &names.boundary_table].into_iter().flat_map(|table| [("ip", table), ("ip6", table)]);
-    for (family, table) in of_both.chain([("inet", policies), ("bridge", policies), ("inet", &names.replication_table)])
-    {
+    let of_links = are_links_down.then_some(("inet", &names.replication_table));
+    for (family, table) in of_both.chain([("inet", policies), ("bridge", policies)]).chain(of_links) {
         // It fails for a table that does not exist. A version that was not unpacked completely does not start.
         let delete =
             |nft: &PathBuf| Command::new(nft).args(["delete", "table", family, table]).stderr(Stdio::null()).status();

@@ -13,7 +13,7 @@ use skiff_client::identity::Identity;
 use skiff_config::volume::{ChooseFlags, Named};
 use skiff_object::Reason;
 use skiff_object::kind::CONFIG_MAP;
-use skiff_volume_api::replicated::{self, Content, CopyId, Health, REPLICATED_VOLUME, Replica, Seat, Stage, Status};
+use skiff_volume_api::replicated::{self, Content, CopyId, Fate, Health, REPLICATED_VOLUME, Replica, Stage, Status};
 
 pub async fn run(flags: ChooseFlags) -> Result<()> {
     let api = Api::connect(&flags.api.kubeconfig).await?;
@@ -31,22 +31,23 @@ pub async fn run(flags: ChooseFlags) -> Result<()> {
         _ => bail!("{claim} needs no choice: node {} has all its writes", status.owner_node),
     }
     let wanted = flags.node.as_ref().map(|name| name.0.as_str());
-    let (seat, chosen) = choice(&claim, status, wanted, |node| copies.is_up(node))?;
-    let kept = status.at(seat.other()).map(|other| format!(" The copy on node {} is kept, unused.", other.node));
+    let chosen = choice(&claim, status, wanted, |node| copies.is_up(node))?;
+    let others = status.candidates().filter(|other| other.id != chosen.id);
+    let kept: String = others.map(|other| format!(" The copy on node {} is kept, unused.", other.node)).collect();
     let consequence =
         format!("{claim} goes on with the copy on node {}, without any write that it lacks.", chosen.node);
-    confirm(&text::plain(&(consequence + &kept.unwrap_or_default())), &flags.confirm)?;
+    confirm(&text::plain(&(consequence + &kept)), &flags.confirm)?;
 
     let key = Identity::record_key();
     let identity = api.client.find(&CONFIG_MAP, key.namespace(), key.name()).await?;
     let new_standby = CopyId(SystemRand::shared().next_u64());
-    let next = status.with_choice(&replicated::incarnation(identity.as_ref()), seat, new_standby);
+    let next = status.with_choice(&replicated::incarnation(identity.as_ref()), chosen.id, new_standby);
     // The revision makes this fail if the other node has come back while the question waited.
     match api.client.update_status(&REPLICATED_VOLUME, volume.with_status(&next)).await {
         Err(status) if status.is(Reason::Conflict) => bail!("the volume has just changed: repeat this command"),
         written => drop(written?),
     }
-    print(format!("{claim} goes on on node {}, and another node gets a new copy\n", chosen.node))
+    print(format!("{claim} now has the copy on node {}, and another node gets a new copy\n", chosen.node))
 }
 
 fn what_is_known(status: &Status, copies: &Copies) -> String {
@@ -59,13 +60,14 @@ fn what_is_known(status: &Status, copies: &Copies) -> String {
             .into(),
     };
 
-    let rows = Vec::from_iter(seated(status).map(|(_, copy)| (copy, copies.is_up(&copy.node))));
+    let rows = Vec::from_iter(status.candidates().map(|copy| (copy, copies.is_up(&copy.node))));
     let table = table::<(&Replica, bool)>(
         &rows,
         &[
             ("NODE", |(copy, _)| text::plain(&copy.node)),
             ("MACHINE", |(_, is_up)| if *is_up { "running" } else { "down" }.into()),
             ("DATA", |(copy, _)| format!("{:?}", copy.report.content)),
+            ("STATE", |(copy, _)| format!("{:?}", copy.fate)),
             ("PATH", |(copy, _)| text::plain(&copy.path)),
             ("MESSAGE", |(copy, _)| text::plain(&copy.report.message)),
         ],
@@ -76,34 +78,30 @@ fn what_is_known(status: &Status, copies: &Copies) -> String {
     )
 }
 
-fn seated(status: &Status) -> impl Iterator<Item = (Seat, &Replica)> {
-    [Seat::Owner, Seat::Standby].into_iter().filter_map(|seat| Some((seat, status.at(seat)?)))
-}
-
 /// The copy on `node`, or else the only one that could serve. Pure.
 fn choice<'a>(
     claim: &Named,
     status: &'a Status,
     node: Option<&str>,
     is_up: impl Fn(&str) -> bool,
-) -> Result<(Seat, &'a Replica)> {
-    let usable = seated(status).filter(|(_, copy)| is_up(&copy.node) && copy.report.content == Content::Whole);
-    let fitting = Vec::from_iter(usable.filter(|(_, copy)| node.is_none_or(|node| node == copy.node)));
-    let (seat, chosen) = match (fitting.as_slice(), node) {
-        ([only], _) => *only,
+) -> Result<&'a Replica> {
+    let usable = status.candidates().filter(|copy| is_up(&copy.node) && copy.report.content == Content::Whole);
+    let fitting = Vec::from_iter(usable.filter(|copy| node.is_none_or(|node| node == copy.node)));
+    let chosen = match (fitting.as_slice(), node) {
+        ([only], _) | ([only, ..], Some(_)) => *only,
         ([], Some(node)) => bail!("node {node} is not running with a whole copy of {claim}"),
         ([], None) => bail!("no running node has a whole copy. Bring one back, or run `skiff volume restore {claim}`"),
-        _ => bail!("both copies are whole: name one with --node"),
+        _ => bail!("several copies are whole: name one with --node"),
     };
 
-    if let Some(other) = status.at(seat.other()) {
+    for other in status.candidates().filter(|other| other.fate == Fate::Current) {
         ensure!(
             other.is_gone || is_up(&other.node),
             "pods on node {0} may still write to its copy. Wait until it is fenced, or run `skiff node remove {0}`",
             other.node
         );
     }
-    Ok((seat, chosen))
+    Ok(chosen)
 }
 
 #[cfg(test)]
@@ -122,7 +120,7 @@ mod tests {
 
         let claim = Named { namespace: "shop".into(), name: "db".into() };
         let choice = choice(&claim, &status, node, |node| up.contains(node));
-        choice.map(|(_, copy)| copy.node.clone()).map_err(|error| error.to_string())
+        choice.map(|copy| copy.node.clone()).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The replicated volumes of a cluster, as the commands read and describe them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -16,7 +16,8 @@ use skiff_volume_api::replicated::{Health, REPLICATED_VOLUME, ReplicatedVolume};
 #[derive(Default)]
 pub struct Copies {
     pub volumes: Vec<ReplicatedVolume>,
-    ready_nodes: BTreeSet<String>,
+    /// Whether each node is ready, unless it is out of service.
+    nodes: BTreeMap<String, bool>,
 }
 
 /// What `skiff volume list` shows of a replicated volume.
@@ -47,10 +48,10 @@ impl Copies {
 
         let volumes = objects.iter().map(ReplicatedVolume::read).collect::<Result<_, _>>();
         let nodes = api.list(&NODE, "").await.context("cannot list the nodes")?;
-        let ready = nodes.iter().filter(|node| node.view::<Node>().is_ready());
+        let nodes = nodes.iter().filter(|node| !node.view::<Node>().is_out_of_service());
         Ok(Self {
             volumes: volumes.context("cannot read a replicated volume: use the servers' version of skiff")?,
-            ready_nodes: ready.map(|node| node.key().name().to_owned()).collect(),
+            nodes: nodes.map(|node| (node.key().name().to_owned(), node.view::<Node>().is_ready())).collect(),
         })
     }
 
@@ -59,7 +60,11 @@ impl Copies {
     }
 
     pub fn is_up(&self, node: &str) -> bool {
-        self.ready_nodes.contains(node)
+        self.nodes.get(node) == Some(&true)
+    }
+
+    pub fn is_given_up(&self, node: &str) -> bool {
+        !self.nodes.contains_key(node)
     }
 
     pub fn health(&self, volume: &ReplicatedVolume) -> Health {

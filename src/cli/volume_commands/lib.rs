@@ -41,7 +41,7 @@ use skiff_object::tree::json;
 use skiff_volume_api::backups::{MoveSpec, RestoreSpec, VOLUME_BACKUP};
 use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::newest::DEFAULT_BACKUP;
-use skiff_volume_api::replicated::STAYS_LOCAL;
+use skiff_volume_api::replicated::{REPLICATED_VOLUME, STAYS_LOCAL};
 
 const FORGET_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -161,6 +161,10 @@ async fn convert(flags: ConvertFlags) -> Result<()> {
     let claims = flags.claims.iter().map(|text| flags.api.named(text)).collect::<Result<Vec<_>>>()?;
     check_claims(&api, &claims).await?;
 
+    // An older server would drop the switch from the request, and move the volume instead.
+    let known = api.list(&REPLICATED_VOLUME, "").await.err().is_none_or(|status| status.code() != 404);
+    ensure!(known, "the cluster has no replicated volumes: upgrade its servers");
+
     let is_replicated = flags.to == VolumeKind::Replicated;
     let mark =
         json!({"metadata": {"annotations": {STAYS_LOCAL: if is_replicated { json!(null) } else { json!("true") }}}});
@@ -169,8 +173,17 @@ async fn convert(flags: ConvertFlags) -> Result<()> {
         api.client.patch(&PERSISTENT_VOLUME_CLAIM, &key, "", PatchKind::Merge, &mark).await?;
     }
 
-    let spec = MoveSpec { replicated: Some(is_replicated), ..MoveSpec::default() };
-    execute(&api, claims.iter().map(|claim| Request::moving(claim, spec.clone())).collect(), &flags.wait).await
+    let mut requests = Vec::new();
+    for claim in &claims {
+        // With the present node, an older leader finds nothing to do.
+        let volume = Inventory::read(&api, &claim.namespace).await?.volumes.into_iter().find(|it| it.named() == *claim);
+        let node_name = volume.map(|volume| volume.node).unwrap_or_default();
+        requests.push(Request::moving(
+            claim,
+            MoveSpec { node_name, replicated: Some(is_replicated), ..MoveSpec::default() },
+        ));
+    }
+    execute(&api, requests, &flags.wait).await
 }
 
 async fn forget(flags: ForgetFlags) -> Result<()> {

@@ -226,7 +226,8 @@ impl Orphan {
         let fate = match (copy.fate, retirement) {
             (Fate::Kept, _) => "it was not chosen, and stays until you remove it".into(),
             (Fate::Replaced, _) => "erased when the volume has two current copies".into(),
-            (Fate::Erased, _) => "erased when its node runs".into(),
+            (Fate::Erased, _) if copy.report.message.is_empty() => "erased when its node runs".into(),
+            (Fate::Erased, _) => format!("not erased yet: {}", copy.report.message),
             (Fate::Current, Some(it)) => {
                 let left = human_duration(i64::try_from(it.seconds_left).unwrap_or_default());
                 let undelete = it.volume.as_ref().map(|_| format!("; to get it back: skiff volume undelete {claim}"));

@@ -9,7 +9,8 @@ use anyhow::{Context, Result, ensure};
 use http::Method;
 
 use super::api::{Api, POLL_INTERVAL};
-use super::inventory::{self, Inventory, LocalVolume};
+use super::copies::Copies;
+use super::inventory::{self, Inventory};
 use super::operation::{self, Request};
 use super::{announce_source, confirm, liveness, site, text};
 use skiff_admin::output::print;
@@ -129,16 +130,18 @@ async fn refuse_living(
 
 async fn announce_volumes(api: &Api, inventory: &Inventory, node: &str) -> Result<Volumes> {
     let mut volumes = Volumes::default();
-    let is_concerned = |volume: &&LocalVolume| [&volume.node, &volume.standby_node].contains(&&node.to_owned());
-    for volume in inventory.volumes.iter().filter(is_concerned).filter(|volume| !volume.is_ephemeral) {
+    for volume in inventory.volumes.iter().filter(|volume| !volume.is_ephemeral) {
         let claim = volume.named();
-        if let Some(fate) = inventory.replicated(volume).and_then(|it| other_copy(it, node)) {
+        let replicated = inventory.replicated(volume).filter(|it| it.status.candidates().any(|copy| copy.node == node));
+        if let Some(fate) = replicated.and_then(|it| other_copy(it, &inventory.copies, node)) {
             print(text::plain(&format!("{claim}: {fate}")) + "\n")?;
             continue;
         }
-        if volume.node != node {
+        let is_last_copy = replicated.is_some() && inventory.copies.is_given_up(&volume.node);
+        if volume.node != node && !is_last_copy {
             continue;
         }
+
         let backups = inventory::backups(api, &claim.namespace).await?;
         let is_listed = backups.iter().any(|it| it.claim == claim.name && it.status.phase == BackupPhase::Completed);
         if !is_listed && volume.last_backup_time.is_none() {
@@ -155,9 +158,11 @@ async fn announce_volumes(api: &Api, inventory: &Inventory, node: &str) -> Resul
 }
 
 /// Says what becomes of a replicated volume without `node`, unless that has its only copy.
-fn other_copy(volume: &ReplicatedVolume, node: &str) -> Option<String> {
-    let other = &volume.status.whole_copies().find(|copy| copy.node != node)?.node;
-    Some(match volume.status.health(|name| name != node) {
+fn other_copy(volume: &ReplicatedVolume, copies: &Copies, node: &str) -> Option<String> {
+    let others = volume.status.whole_copies().filter(|copy| copy.node != node && !copies.is_given_up(&copy.node));
+    let other = &others.min_by_key(|copy| !copies.is_up(&copy.node))?.node;
+    Some(match volume.status.health(|name| name != node && copies.is_up(name)) {
+        _ if !copies.is_up(other) => format!("it waits for its copy on node {other}, which is down too"),
         Health::Undecided => {
             format!(
                 "its copy on node {other} may lack writes. Afterwards, run `skiff volume choose {}`",

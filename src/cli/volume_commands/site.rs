@@ -30,7 +30,6 @@ use skiff_volume_api::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTO
 use skiff_volume_api::coverage::Exclusion;
 use skiff_volume_api::newest::UNASKED;
 use skiff_volume_api::relocation::{EXPECTS_CURRENT, KEEPS_DIRECTORY, PREFERS_DIRECTORY};
-use skiff_volume_api::replicated;
 use skiff_volumes::uncompared::{RESTORE_RECORD, Uncompared};
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -128,10 +127,7 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
     let record = data_dir.join(RESTORE_RECORD);
     let previous = fs::read_if_exists(&record)?;
     // All are held, since the first backup of a volume may have followed the snapshot.
-    let volumes = snapshot.volumes();
-    let paths = volumes.iter().filter_map(|volume| path_of(volume)).map(PathBuf::from);
-    // The copies of a replicated volume are compared with each other.
-    let held_paths = paths.filter(|path| replicated::name_in(path).is_none()).collect();
+    let held_paths = snapshot.volumes().iter().filter_map(|volume| path_of(volume)).map(PathBuf::from).collect();
     Record {
         origin: snapshot.origin().clone(),
         is_unasked: flags.snapshot.is_none(),

@@ -16,6 +16,7 @@ use skiff_object::node_sync::CURRENT;
 use skiff_object::tree::{json, to_tree};
 use skiff_object::view::PersistentVolume;
 use skiff_object::{Call, Key, Kind, ObjectRef, Timestamp, Tree, Verb};
+use skiff_replication::record::{self, Origin};
 pub use skiff_replication::record::{CopyId, Record, Seat, Stage};
 pub use skiff_replication::step::Condition;
 
@@ -348,22 +349,31 @@ impl Status {
         if recovers { Health::Recovering } else { Health::Undecided }
     }
 
-    /// A person's change: the copy at `seat` goes on alone, and the other one is kept. `new_standby` is random.
-    pub fn with_choice(&self, incarnation: &str, seat: Seat, new_standby: CopyId) -> Self {
-        let mut next = self.clone();
-        let Some(record) = &self.record else { return next };
-        next.copy_mut(record.opposite(seat).id).into_iter().for_each(|other| other.retire(Fate::Kept));
-        Self {
-            record: Some(record.with_choice(incarnation, seat, new_standby)),
-            chosen: Some(record.at(seat).id),
-            ..next
+    /// A person's change: one of the [`Self::candidates`] goes on alone, and the others are kept. `new_standby` is random.
+    pub fn with_choice(&self, incarnation: &str, chosen: CopyId, new_standby: CopyId) -> Self {
+        let record = self.record.clone().map(|mut record| {
+            if record.seat_of(chosen).is_none() {
+                record.standby = record::Replica::new(chosen, Origin::Blank);
+            }
+            record.with_choice(incarnation, record.seat_of(chosen).unwrap_or(Seat::Standby), new_standby)
+        });
+
+        let mut next = Self { record, chosen: Some(chosen), ..self.clone() };
+        for copy in next.copies.iter_mut().filter(|copy| matches!(copy.fate, Fate::Current | Fate::Replaced)) {
+            if copy.id == chosen { copy.fate = Fate::Current } else { copy.retire(Fate::Kept) }
         }
+        next
     }
 
-    /// The copies in the record that may have the volume as it was at some moment.
-    pub fn whole_copies(&self) -> impl Iterator<Item = &Replica> {
+    /// The copies that may be newer than any backup. Those of the record come first.
+    pub fn candidates(&self) -> impl Iterator<Item = &Replica> {
         let seated = [Seat::Owner, Seat::Standby].into_iter().filter_map(|seat| self.at(seat));
-        seated.filter(|copy| matches!(copy.report.content, Content::Whole | Content::Unknown))
+        seated.chain(self.copies.iter().filter(|copy| copy.fate == Fate::Replaced))
+    }
+
+    /// The candidates that may have the volume as it was at some moment.
+    pub fn whole_copies(&self) -> impl Iterator<Item = &Replica> {
+        self.candidates().filter(|copy| matches!(copy.report.content, Content::Whole | Content::Unknown))
     }
 
     /// Whether the erasure of the copies has begun, which nothing takes back.
@@ -422,8 +432,10 @@ impl Replica {
         Self { id, node, path, fate: Fate::Current, is_gone: false, is_wanted: false, is_dismissed: false, report }
     }
 
-    /// Gives a copy that has left the record its fate. What its node has reported no longer holds.
+    /// Gives a copy that has left the record its fate. A person may still choose one that is only replaced.
     pub fn retire(&mut self, fate: Fate) {
-        *self = Self { fate, ..Self::new(self.id, self.node.clone(), self.path.clone()) };
+        let content = if fate == Fate::Replaced { self.report.content } else { Content::Unknown };
+        let report = Report { content, ..Report::default() };
+        *self = Self { fate, report, ..Self::new(self.id, self.node.clone(), self.path.clone()) };
     }
 }

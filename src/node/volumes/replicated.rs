@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -16,10 +17,11 @@ use crate::{VolumeError, blocking, copies, mounts, persistent};
 use skiff_base::fs::{FileError, private_dir, remove_if_exists, write_atomic};
 use skiff_cri::paths::Paths;
 use skiff_volume_api::mirror::Unfit;
-use skiff_volume_api::replicated::{files_path, name_in};
+use skiff_volume_api::replicated::{files_path, mount_point, name_in};
 
 /// A handover usually ends within this time, and the pod then gets no warning.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether pods may mount a volume on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +56,14 @@ impl Gates {
             Some(gate) => gates.insert(name.to_owned(), gate.clone()).as_ref() != Some(gate),
             None => gates.remove(name).is_some(),
         })
+    }
+
+    /// Returns when `path` is in a replicated volume that is not open, and so has to be let go.
+    pub async fn until_shut(&self, path: &Path) {
+        let is_shut =
+            |gates: &BTreeMap<String, Gate>| name_in(path).is_some_and(|it| gates.get(it) != Some(&Gate::Open));
+        // This has the sender.
+        drop(self.0.subscribe().wait_for(is_shut).await);
     }
 
     /// Returns `None` unless `path` is in a replicated volume. `entry` is the pod's mount point for it.
@@ -123,23 +133,34 @@ pub fn users(paths: &Paths, name: &str) -> io::Result<BTreeSet<String>> {
 /// Unmounts a volume whose disk is detached, for these killed pods and for the node. Blocks.
 pub fn abandon(paths: &Paths, name: &str, attached: &Attached, uids: &BTreeSet<String>) -> io::Result<()> {
     let Ok(device) = attached.path() else { return Ok(()) };
-    let pod_dirs = Vec::from_iter(uids.iter().map(|uid| paths.pod(uid)));
-    filesystem::abandon(name, &device, &pod_dirs)?;
-    pod_dirs.iter().try_for_each(|dir| fence::end_use(dir, &files_path(name)))
+    filesystem::abandon(name, &device, &paths.pods())?;
+    uids.iter().try_for_each(|uid| fence::end_use(&paths.pod(uid), &files_path(name)))
 }
 
 /// Removes the resources of a node whose skiff and pods have been killed. Erases nothing. Blocks.
 pub fn detach_all(paths: &Paths) -> Result<(), DrbdError> {
     let attachments = Attachments::of(paths);
     let failed = |source| DrbdError::Io { path: attachments.0.clone(), source };
-    for (name, files) in attachments.all().map_err(failed)?.iter().filter(|_| drbd::is_loaded()) {
+    let detach = |name: &str, files: &CopyFiles| {
         let resource = Resource::lock(files, attachments.dir())?;
         if let Some(attached) = resource.look()? {
+            write_back(name);
             resource.down(|| abandon(paths, name, &attached, &users(paths, name)?))?;
         }
-        attachments.set(name, None)?;
-    }
-    Ok(())
+        Ok(attachments.set(name, None)?)
+    };
+
+    let all = attachments.all().map_err(failed)?;
+    all.iter().filter(|_| drbd::is_loaded()).map(|(name, files)| detach(name, files)).fold(Ok(()), Result::and)
+}
+
+/// Saves what pods have written without a flush. On a suspended device, the thread ends with the resource.
+fn write_back(name: &str) {
+    let point = mount_point(name);
+    let (done, outcome) = mpsc::channel();
+    #[expect(clippy::disallowed_methods, reason = "the command has no runtime")]
+    std::thread::spawn(move || done.send(fs::File::open(point).map(rustix::fs::syncfs)));
+    let _ = outcome.recv_timeout(WRITE_BACK_TIMEOUT);
 }
 
 /// Returns the room on the disk of `path` if the node could have a copy of this size there. Blocks.

@@ -25,6 +25,15 @@ fn a_claim_is_told_why_the_volume_of_its_class_does_not_fit() {
 }
 
 #[test]
+fn a_claim_for_longhorn_is_offered_a_replicated_class_unless_longhorn_is_installed() {
+    let claim = object(&PERSISTENT_VOLUME_CLAIM, "c", json!({"spec": {"storageClassName": "longhorn"}}));
+    let class = object(&STORAGE_CLASS, "longhorn", json!({"provisioner": "driver.longhorn.io"}));
+    check(std::slice::from_ref(&claim), "LonghornMissing c");
+    check(&[claim.clone(), class], "LonghornMissing c");
+    check(&[claim, object(&CSI_DRIVER, "driver.longhorn.io", json!({}))], "StorageClassMissing c");
+}
+
+#[test]
 fn a_claim_that_does_not_grow_is_a_problem_once_a_controller_says_why() {
     let status = json!({"phase": "Bound", "capacity": {"storage": "1Gi"}});
     let spec = json!({"resources": {"requests": {"storage": "2Gi"}}});

@@ -102,7 +102,6 @@ impl Relocator {
         let Admission { snap, volume, request, .. } = *admission;
         let source = admission.source()?;
         admission.check_turn()?;
-        admission.check_copies()?;
         refuse_running_machine(snap, volume, &source.node).await?;
 
         let survivor = self.find_survivor(admission, &source).await?;
@@ -117,6 +116,10 @@ impl Relocator {
         } else {
             Directory::Missing
         };
+        // In a drill, the copies and their reports are those of the running original.
+        if !self.ctx.backups.as_ref().is_some_and(|backups| backups.is_read_only()) {
+            admission.check_copies(directory)?;
+        }
         if directory == Directory::Present {
             self.confirm_current(admission, &source).await?;
         }
@@ -125,6 +128,7 @@ impl Relocator {
         admission.targets(&source, directory)?;
         if directory != Directory::Present {
             self.keep_old_directories(snap, volume, request).await;
+            self.keep_former_copies(admission).await?;
         }
 
         let Some(claim) = claim_of(snap, volume).filter(|_| request.mode != Mode::Live) else {

@@ -3,6 +3,8 @@
 //! The phase of the request is the [`Wish`](skiff_volume_api::handover::Wish) that the leader's controllers follow: the
 //! target gets the second copy, the pods are evicted, and the old owner hands the volume over.
 
+use std::time::Duration;
+
 use super::admit::{Admission, Directory, Obstacle, pending_move};
 use super::execute::request_eviction;
 use super::pods::{self, is_ready};
@@ -15,6 +17,9 @@ use skiff_object::view::{Node, Pod};
 use skiff_volume_api::backups::{Progress, RelocationPhase, RelocationStatus};
 use skiff_volume_api::relocation::Stage;
 use skiff_volume_api::replicated::{ReplicatedVolume, Seat};
+
+/// Until then, the volume's message may be from before the request.
+const ANSWER_TIME: Duration = Duration::from_secs(15);
 
 /// The status that the request should have, and the pods to evict.
 pub(super) struct Plan {
@@ -67,13 +72,15 @@ pub(super) fn plan(admission: &Admission<'_>, volume: &ReplicatedVolume) -> Resu
         Ok(Plan { status, evicted: Vec::new() })
     };
     let copying = || volume.status.obstacle().unwrap_or_default();
+    let is_answered = request.status.start_time.is_none_or(|start| snap.now().since(start) > ANSWER_TIME);
+    let finds_no_node = is_answered && !volume.status.message.is_empty();
 
     // The pods may go on failing over while the second copy moves.
     if volume.status.owner_node == *target || request.status.phase == RelocationPhase::Finishing {
         let away = &request.away_from;
         return match volume.status.seat_on(away) {
             Some(Seat::Owner) => Err(Obstacle::Refused(format!("the volume has gone back to node {away}"))),
-            Some(Seat::Standby) if !volume.status.message.is_empty() => {
+            Some(Seat::Standby) if finds_no_node => {
                 Err(Obstacle::Refused(format!("its second copy stays on node {away}: {}", volume.status.message)))
             }
             None if volume.status.is_served() && (away.is_empty() || volume.status.is_paired()) => {
@@ -90,7 +97,7 @@ pub(super) fn plan(admission: &Admission<'_>, volume: &ReplicatedVolume) -> Resu
     if !is_ready(snap, target) {
         return Err(Obstacle::Refused(format!("node {target} is not ready")));
     }
-    if volume.status.seat_on(target).is_none() && !volume.status.message.is_empty() {
+    if volume.status.seat_on(target).is_none() && finds_no_node {
         return Err(Obstacle::Refused(volume.status.message.clone()));
     }
     if !is_ready_on(volume, target) {
@@ -106,6 +113,15 @@ pub(super) fn plan(admission: &Admission<'_>, volume: &ReplicatedVolume) -> Resu
             )));
         }
         return in_phase(RelocationPhase::Copying, format!("waiting for volume {}", other.name()));
+    }
+
+    // A successor could not start before the last pod has ended, so the budget would never allow that.
+    let budget = pods::blocking_budget(snap, &pods_to_stop(admission, target)?);
+    if let Some(budget) = budget.filter(|_| request.status.phase == RelocationPhase::Copying) {
+        return in_phase(
+            RelocationPhase::Copying,
+            format!("PodDisruptionBudget {budget} does not allow to stop the pods"),
+        );
     }
 
     // The successors can go only to the target once the phase is stored.

@@ -6,8 +6,9 @@ use super::admit::{Admission, Directory, Obstacle};
 use super::pods::{is_lost, is_ready};
 use super::request::Mode;
 use super::{Relocator, StepError};
-use skiff_client::Snapshot;
+use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement;
+use skiff_object::view::Reference;
 use skiff_object::{Reason, Status};
 use skiff_volume_api::relocation::{Place, Record};
 use skiff_volume_api::replicated::{
@@ -16,27 +17,28 @@ use skiff_volume_api::replicated::{
 };
 
 impl Admission<'_> {
-    /// Fails unless the request may go on although the source's owner does not serve it. A copy is newer than any backup.
-    pub(super) fn check_copies(&self) -> Result<(), Obstacle> {
+    /// Fails unless the request may go on, given what its owner has of a replicated source. A copy is newer than any backup.
+    pub(super) fn check_copies(&self, directory: Directory) -> Result<(), Obstacle> {
         let Self { snap, volume, request, .. } = *self;
         let Some(replicated) = ReplicatedVolume::of(snap, volume) else { return Ok(()) };
         let whole = replicated.status.whole_copies().find(|copy| !is_lost(snap, &copy.node));
+        let health = replicated.status.health(|node| is_ready(snap, node));
+        let is_ordered = matches!(request.mode, Mode::Restore { only_if_missing: false, .. });
 
-        match (replicated.status.health(|node| is_ready(snap, node)), whole, request.mode) {
-            (Health::Recovering, ..) => {
-                Err(Obstacle::Waiting("the nodes of the replicated volume are settling its owner".into()))
-            }
-            (_, None, _) | (.., Mode::Restore { only_if_missing: false, .. }) => Ok(()),
-            (Health::Undecided, Some(copy), _) => {
+        match (health, whole) {
+            (_, None) => Ok(()),
+            // The file system may be beyond repair.
+            _ if is_ordered && (health != Health::Recovering || replicated.status.obstacle().is_some()) => Ok(()),
+            (Health::Undecided, Some(copy)) => {
                 let claim = &replicated.spec.claim;
                 Err(Obstacle::Refused(format!(
                     "node {} has a copy of the volume: see `skiff volume choose {claim}`",
                     copy.node
                 )))
             }
-            // The directory is missing on a node that has just rebooted.
-            (_, Some(copy), Mode::Restore { .. }) => {
-                Err(Obstacle::Needless(format!("node {} has the volume", copy.node)))
+            // The reports are out of date after a reboot, and after the restore of a snapshot.
+            _ if health == Health::Recovering || directory != Directory::Present => {
+                Err(Obstacle::Waiting("the nodes of the replicated volume are settling its owner".into()))
             }
             _ => Ok(()),
         }
@@ -99,6 +101,20 @@ impl Relocator {
     pub(super) async fn retire_copies(&self, snap: &Snapshot, name: &str) -> Result<(), StepError> {
         let retirement = Retirement { seconds_left: KEPT_SECONDS, incarnation: cached_incarnation(snap), volume: None };
         self.change_spec(name, |spec| spec.retirement = Some(retirement)).await
+    }
+
+    /// Takes back the erasure of the volumes that `volume` has had before, because its present files are lost.
+    pub(super) async fn keep_former_copies(&self, admission: &Admission<'_>) -> Result<(), StepError> {
+        let Admission { snap, volume, request, .. } = *admission;
+        let is_former = |it: &ReplicatedVolume| it.spec.volume_name == volume.name() && it.spec.retirement.is_some();
+        for former in ReplicatedVolume::all(snap).iter().filter(|it| is_former(it) && it.status.filesystem_bytes > 0) {
+            self.change_spec(former.name(), |spec| spec.retirement = None).await?;
+
+            let message = format!("the ReplicatedVolume {} is kept: it may be newer than the backup", former.name());
+            let regarding = Reference::to(request.kind(), &request.object);
+            self.ctx.recorder.record(ObjectEvent::warning(regarding, "OldDirectoryKept", message));
+        }
+        Ok(())
     }
 
     /// Without its order, a volume stays until a person erases it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 
-use super::keeper::{Keeper, Seated, Sight, StepError};
+use super::keeper::{DAMAGED, Keeper, Seated, Sight, StepError};
 use super::steps::run;
 use super::store;
 use skiff_base::error::ErrorChain;
@@ -98,7 +98,7 @@ impl Keeper {
         let Some(attached) = sight.attached else { return Ok(false) };
         if condition != Condition::Serving {
             self.upkeep.chore_failure = None;
-        } else if is_offered || self.is_machine_leaving() {
+        } else if is_offered || self.is_machine_leaving() || sight.has_errors {
             self.begin_unmount(sight);
         } else if !sight.is_mounted {
             self.begin_mount(seated, attached)?;
@@ -111,7 +111,7 @@ impl Keeper {
         if self.renew_meeting(seated, sight).await? || self.grow_copy(seated, sight, attached).await? {
             return Ok(true);
         }
-        if condition != Condition::Serving || !sight.is_mounted || is_offered {
+        if condition != Condition::Serving || !sight.is_mounted || is_offered || sight.has_errors {
             return Ok(false);
         }
 
@@ -129,6 +129,7 @@ impl Keeper {
         let why = match condition {
             Condition::Serving if is_offered => return,
             Condition::Serving if self.is_machine_leaving() => "the machine is shutting down".into(),
+            Condition::Serving if sight.has_errors => DAMAGED.into(),
             // The chore may be an unmount from a handover that was called off.
             Condition::Serving if sight.is_mounted && self.chore.as_ref().is_none_or(|it| it.grows_to.is_some()) => {
                 self.set_gate(Gate::Open);
@@ -155,8 +156,10 @@ impl Keeper {
 
     /// The gate must be shut.
     pub fn begin_unmount(&mut self, sight: &Sight) {
+        let Some(device) = sight.attached.and_then(|it| it.path().ok()) else { return };
         if sight.is_mounted && !sight.has_users {
-            self.begin(None, filesystem::unmount);
+            let pods = self.ctx.paths.pods();
+            self.begin(None, move |name| filesystem::unmount(name, &device, &pods));
         }
     }
 

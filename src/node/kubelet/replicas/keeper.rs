@@ -2,11 +2,13 @@
 //!
 //! It never waits for the volume's own device, because only its next step may resume that. Such work is a [`Chore`].
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::chores::{Chore, Upkeep};
+use super::former::Removal;
 use super::link::LinkMemory;
 use super::store::{self, Stored};
 use super::{Replicas, Standing, listed};
@@ -26,8 +28,8 @@ use skiff_replication::step::{Advice, Situation, Step};
 use skiff_transport::pulse;
 use skiff_volume_api::machine::{self, PROBE_TIMEOUT};
 use skiff_volume_api::replicated::{
-    COPIES_DIR, Condition, Content, Fate, REPLICATED_VOLUME, Record, Replica, ReplicatedVolume, Report, Seat, Stage,
-    directory_name,
+    COPIES_DIR, Condition, Content, CopyId, Fate, REPLICATED_VOLUME, Record, Replica, ReplicatedVolume, Report, Seat,
+    Stage, directory_name,
 };
 use skiff_volumes::drbd::{self, Attached, CopyFiles, DrbdError, Resource, filesystem};
 use skiff_volumes::replicated::{self, Attachments, Gate};
@@ -42,6 +44,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_s
 const REPORTED_FAILURES_MIN: u32 = 3;
 const STAMP_PERIOD: Duration = Duration::from_secs(300);
 const MESSAGE_BYTES_MAX: usize = 400;
+pub(super) const DAMAGED: &str = "its file system has errors: delete its pods, so that e2fsck can run";
 
 static STEP_FAILS: Fault = Fault::error(
     "ReplicationFails",
@@ -62,6 +65,7 @@ pub(super) struct Keeper {
     pub link: LinkMemory,
     pub chore: Option<Chore>,
     pub upkeep: Upkeep,
+    pub removals: BTreeMap<CopyId, Removal>,
     /// The disk has failed a step, so the copy counts as lost until this time. The text says how.
     pub distrust: Option<(Duration, String)>,
     /// When the note was last written, and DRBD's count of written bytes then.
@@ -80,6 +84,8 @@ pub(super) struct Sight {
     is_missing: bool,
     pub is_untouched: bool,
     pub is_mounted: bool,
+    /// The mounted file system has noticed damage, and has turned read-only.
+    pub has_errors: bool,
     pub has_users: bool,
     /// Why the copy cannot be used.
     obstacle: Option<String>,
@@ -132,8 +138,22 @@ impl Keeper {
         ctx.volumes.replicated.set(&name, Some(Gate::Shut("the node waits for a server".into())));
 
         let noted = (ctx.clock.elapsed(), 0);
-        let (link, upkeep) = Default::default();
-        Self { name, ctx, pods, replicas, cache, copy, link, chore: None, upkeep, distrust: None, noted, failures: 0 }
+        let (link, upkeep, removals) = Default::default();
+        Self {
+            name,
+            ctx,
+            pods,
+            replicas,
+            cache,
+            copy,
+            link,
+            chore: None,
+            upkeep,
+            removals,
+            distrust: None,
+            noted,
+            failures: 0,
+        }
     }
 
     pub async fn run(&mut self) {
@@ -233,6 +253,7 @@ impl Keeper {
                 is_missing: note.is_none() && !is_distrusted && matches!(files.note(), Ok(None)),
                 is_untouched: note.is_some() && files.is_untouched(),
                 is_mounted: is_primary && filesystem::is_mounted(&name).map_err(failed)?,
+                has_errors: attached.is_some_and(|it| it.path().is_ok_and(|device| filesystem::has_errors(&device))),
                 has_users: is_primary && !replicated::users(&paths, &name).map_err(failed)?.is_empty(),
                 file_bytes: file_bytes.unwrap_or(0),
                 obstacle: found.err(),
@@ -252,7 +273,8 @@ impl Keeper {
         let Some(own) = volume.status.seat_on(&self.ctx.config.node_name).and_then(|seat| volume.status.at(seat))
         else {
             self.set_gate(Gate::Shut("the node has no current copy of it".into()));
-            return Ok(if self.is_listed() { Next::After(SETTLED_PAUSE) } else { Next::Never });
+            let pause = if self.removals.is_empty() { SETTLED_PAUSE } else { UNSETTLED_PAUSE };
+            return Ok(if self.is_listed() { Next::After(pause) } else { Next::Never });
         };
         self.set_copy(Some(self.files_of(own)?)).await?;
         Ok(Next::Now)
@@ -431,7 +453,9 @@ impl Keeper {
                 peer.node, seated.volume.status.port
             )
         });
-        let message = sight.obstacle.clone().or_else(|| self.upkeep.failure()).or(closed_port).unwrap_or_default();
+        let damage = sight.has_errors.then(|| DAMAGED.to_owned());
+        let message =
+            sight.obstacle.clone().or_else(|| self.upkeep.failure()).or(damage).or(closed_port).unwrap_or_default();
         let report = Report {
             condition: Some(condition),
             message: abbreviate(&message, MESSAGE_BYTES_MAX).into_owned(),

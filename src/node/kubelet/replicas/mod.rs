@@ -5,6 +5,7 @@
 
 mod chores;
 mod events;
+mod former;
 mod keeper;
 mod link;
 mod steps;
@@ -70,6 +71,11 @@ impl Replicas {
         let uid = uid.to_owned();
         let uses = move |name: &String| replicated::users(&paths, name).is_ok_and(|users| users.contains(&uid));
         !names.is_empty() && Scope::blocking(move || names.iter().any(uses)).await
+    }
+
+    /// How long [`Self::leave`] takes at most.
+    pub(crate) fn leave_time(&self) -> Duration {
+        if self.standings.borrow().is_empty() { Duration::ZERO } else { LEAVE_TIMEOUT }
     }
 
     /// Hands the volumes over, and seals and detaches the copies, before the machine goes down. Its pods have stopped.

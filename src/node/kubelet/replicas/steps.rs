@@ -1,4 +1,4 @@
-//! Takes the steps that the protocol has decided, and erases the copies that the leader has given up.
+//! Takes the steps that the protocol has decided.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ use skiff_network::replication::Ends;
 use skiff_replication::local::{Disk, Role};
 use skiff_replication::record::{AttachmentId, LinkId};
 use skiff_replication::step::Step;
-use skiff_volume_api::replicated::{Content, Fate, Record, ReplicatedVolume, Seat, Stage, Status};
+use skiff_volume_api::replicated::{Content, Record, Seat, Stage, Status};
 use skiff_volumes::drbd::{DrbdError, Resource, Route};
 use skiff_volumes::replicated::{self, Gate};
 
@@ -210,30 +210,6 @@ impl Keeper {
         self.take_down(sight).await?;
         run(sight, Resource::mark_complete).await?;
         Ok(true)
-    }
-
-    /// Erases this node's copies that the leader has given up, and reports those that are gone.
-    ///
-    /// None of them has a resource, because the record names the only copy that may have one.
-    pub async fn erase_former_copies(&self, volume: &ReplicatedVolume) -> Result<(), StepError> {
-        let mut status = volume.status.clone();
-        let own = status.copies.iter_mut().filter(|copy| copy.node == self.ctx.config.node_name);
-        for copy in own.filter(|copy| matches!(copy.fate, Fate::Erased | Fate::Kept)) {
-            let files = self.files_of(copy)?;
-            let is_erased = copy.fate == Fate::Erased;
-            let is_missing = Scope::blocking(move || match is_erased {
-                true => files.erase().map(|()| true),
-                false => Ok(files.dir.try_exists().is_ok_and(|exists| !exists)),
-            });
-            if is_missing.await? {
-                copy.report.content = Content::Missing;
-            }
-        }
-
-        if status != volume.status {
-            store::write(&self.ctx.client, volume, &status).await?;
-        }
-        Ok(())
     }
 }
 

@@ -71,7 +71,7 @@ impl Shutdown {
 
     /// How long [`Self::stop_pods`] takes at most.
     pub fn delay(&self) -> Duration {
-        self.periods.delay()
+        self.periods.delay() + self.replicas.leave_time()
     }
 
     pub async fn stop_pods(&self) {

@@ -113,11 +113,18 @@ impl Jobs {
     }
 
     async fn run(self: Arc<Self>, id: String, request: JobRequest, job: Arc<Job>, state: watch::Sender<JobState>) {
+        let path = match &request {
+            JobRequest::Backup(job) => job.path.as_str(),
+            JobRequest::Restore(job) => &job.path,
+            JobRequest::Compare(job) => &job.path,
+            JobRequest::Cancel { .. } => "",
+        };
         // The work is told to stop but never dropped, since it has to clean up.
         let watch_over = async {
             tokio::select! {
                 () = job.abandoned() => (),
                 () = self.scope.stopping() => (),
+                () = self.ctx.volumes.replicated.until_shut(path.as_ref()) => (),
             }
             job.stop.cancel();
             std::future::pending::<Result<JobState, JobError>>().await

@@ -65,6 +65,8 @@ volume backups|0 .*
 volume backup none|1 [^:]*: [^:]*none.*
 volume restore none --yes|1 [^:]*: [^:]*none.*
 volume move none --to n1 --yes|1 [^:]*: [^:]*(none|n1).*
+volume convert none --to local|1 [^:]*: [^:]*none.*
+volume choose none --yes|1 [^:]*: [^:]*none.*
 volume undelete none|1 [^:]*: [^:]*none.*
 volume forget none --yes|1 [^:]*: [^:]*none.*
 alert test|1 .*alert-url.*

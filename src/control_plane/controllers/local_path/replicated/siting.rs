@@ -6,13 +6,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::steering::is_ending;
+use skiff_client::volumes::matching::is_reachable;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_failover::lease::Lease;
-use skiff_object::view::{AUTONOMOUS_LABEL, Node, Pod, StorageClass, node_matches, untolerated};
+use skiff_object::view::{AUTONOMOUS_LABEL, Node, PersistentVolumeClaim, Pod, StorageClass, node_matches, untolerated};
 use skiff_volume_api::handover::Wish;
 use skiff_volume_api::replicated::{
     COPIES_DIR, Condition, Content, CopyId, Fate, Record, Replica, ReplicatedVolume, Seat, Stage, Status,
-    cached_incarnation, directory_name,
+    cached_incarnation, directory_name, name_of,
 };
 
 /// Other users of DRBD have ports from 7000 on. NodePorts and the kernel's own choices lie above these.
@@ -25,7 +26,7 @@ pub enum Need {
     BothCopies,
     /// The standby is gone, or has had no node yet.
     Standby,
-    /// A move wants the standby on this node, or with `None` on any other.
+    /// A move or the pods need the standby on this node, or with `None` on any other.
     MovedStandby(Option<String>),
 }
 
@@ -73,11 +74,46 @@ pub fn need(snap: &Snapshot, volume: &ReplicatedVolume, degraded_for: Duration) 
     match Wish::of(snap, volume) {
         Some(Wish::CopyOn(node)) if status.seat_on(&node).is_none() => return Some(Need::MovedStandby(Some(node))),
         Some(Wish::AwayFrom(node)) if standby.node == node => return Some(Need::MovedStandby(None)),
+        None if let Some(node) =
+            better_standby(snap, volume).filter(|_| status.is_paired() || standby.is_dismissed) =>
+        {
+            return Some(Need::MovedStandby(Some(node)));
+        }
         _ => (),
     }
     let is_given_up = snap.find::<Node>("", &standby.node).is_none_or(|node| node.is_out_of_service());
     let is_late = degraded_for.as_secs() >= volume.spec.replace_after_seconds.unwrap_or(REPLACE_AFTER_SECONDS);
     (is_degraded(status) && (is_given_up || is_late)).then_some(Need::Standby)
+}
+
+/// A node without a copy that the pods need: they can run on neither of its nodes, or another volume of theirs is there.
+fn better_standby(snap: &Snapshot, volume: &ReplicatedVolume) -> Option<String> {
+    let pods = pods_of(snap, volume);
+    let suits = |name: &str| snap.find::<Node>("", name).is_some_and(|it| pods.iter().all(|pod| fits(snap, pod, &it)));
+    let nodes_of = |it: &ReplicatedVolume| [it.status.owner_node.clone(), it.status.standby_node.clone()];
+
+    if pods.iter().any(|pod| !pod.is_scheduled()) && !nodes_of(volume).iter().any(|node| suits(node)) {
+        let mut nodes = snap.list::<Node>("");
+        nodes.retain(|node| check(snap, volume, node).is_ok() && suits(node.name()));
+        return nodes.first().map(|node| node.name().to_owned());
+    }
+
+    // The order of the names keeps two volumes from following each other.
+    let lead = companions(snap, volume, &pods).into_iter().min_by_key(|it| it.name().to_owned())?;
+    let is_settled = lead.status.is_paired() && lead.status.copies.iter().all(|copy| !copy.is_dismissed);
+    if lead.name() > volume.name() || !is_settled || !nodes_of(&lead).iter().any(|node| suits(node)) {
+        return None;
+    }
+    // If only the standby is on one of those nodes, the pods go there, and it becomes the owner.
+    let is_on_its_way = lead.status.seat_on(&volume.status.standby_node).is_some();
+    nodes_of(&lead).into_iter().find(|node| volume.status.seat_on(node).is_none()).filter(|_| !is_on_its_way)
+}
+
+fn pods_of(snap: &Snapshot, volume: &ReplicatedVolume) -> Vec<ObjectView<Pod>> {
+    let (namespace, claim) = volume.claim();
+    let mut pods = snap.pods_with_claim(namespace, claim);
+    pods.retain(|pod| !pod.is_terminal());
+    pods
 }
 
 /// Each node that is of interest, with its rank or with the reason against it. The best one comes first.
@@ -93,9 +129,7 @@ pub fn candidates(snap: &Snapshot, volume: &ReplicatedVolume, need: &Need) -> Ve
         (None, Need::BothCopies | Need::Standby | Need::MovedStandby(None)) => true,
     };
 
-    let (namespace, claim) = volume.claim();
-    let mut pods = snap.pods_with_claim(namespace, claim);
-    pods.retain(|pod| !pod.is_terminal());
+    let pods = pods_of(snap, volume);
     let companions = companions(snap, volume, &pods);
     let rank = |node: &ObjectView<Node>| {
         let has = |seat: Option<Seat>| {
@@ -107,7 +141,7 @@ pub fn candidates(snap: &Snapshot, volume: &ReplicatedVolume, need: &Need) -> Ve
         Rank {
             has_companion: (has(None), has(Some(Seat::Owner))),
             is_first_node: *need == Need::BothCopies && node.name() == volume.spec.first_node,
-            fits_pods: pods.iter().all(|pod| fits(pod, node)),
+            fits_pods: pods.iter().all(|pod| fits(snap, pod, node)),
             is_another_node: status.seat_on(node.name()).is_none(),
             is_untainted: node.spec.taints.is_empty(),
         }
@@ -136,8 +170,11 @@ fn check(snap: &Snapshot, volume: &ReplicatedVolume, node: &ObjectView<Node>) ->
     Err(why.into())
 }
 
-fn fits(pod: &Pod, node: &ObjectView<Node>) -> bool {
-    node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
+fn fits(snap: &Snapshot, pod: &ObjectView<Pod>, node: &ObjectView<Node>) -> bool {
+    let claims = pod.spec.volumes.iter().filter_map(|it| it.claim_name(pod.name()));
+    let volumes = claims.filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.namespace(), &name)?.volume(snap));
+    volumes.filter(|volume| name_of(volume).is_none()).all(|volume| is_reachable(&volume, node))
+        && node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
         && untolerated(&node.spec.taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
 }
 

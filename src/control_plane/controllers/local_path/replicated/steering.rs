@@ -56,7 +56,8 @@ pub fn steps(snap: &Snapshot, volume: &ReplicatedVolume) -> Vec<Step> {
 /// Whether the volume's erasure has been ordered and is due, or has begun.
 pub fn is_ending(snap: &Snapshot, volume: &ReplicatedVolume) -> bool {
     let is_due = |it: &Retirement| it.seconds_left == 0 && it.incarnation == cached_incarnation(snap);
-    let is_ordered = volume.object.meta().is_deleting() || volume.spec.retirement.as_ref().is_some_and(is_due);
+    let is_over = volume.spec.retirement.as_ref().is_some_and(is_due) && !may_be_last(snap, volume);
+    let is_ordered = volume.object.meta().is_deleting() || is_over;
     volume.status.is_erased() || (is_ordered && !is_wanted(snap, volume) && !is_relocated(snap, volume))
 }
 
@@ -95,6 +96,15 @@ fn holder(snap: &Snapshot, volume: &ReplicatedVolume) -> Option<Volume> {
 
 fn is_wanted(snap: &Snapshot, volume: &ReplicatedVolume) -> bool {
     holder(snap, volume).is_some_and(|holder| !reclaim::is_unwanted(snap, &holder))
+}
+
+/// Whether the claim has got other files, and those are out of reach.
+fn may_be_last(snap: &Snapshot, volume: &ReplicatedVolume) -> bool {
+    let named = snap.find::<PersistentVolume>("", &volume.spec.volume_name);
+    named.filter(|named| !reclaim::is_unwanted(snap, named)).is_some_and(|named| {
+        let is_node_up = snap.find::<Node>("", &placement::node_of(snap, &named)).is_some_and(|node| node.is_ready());
+        !is_node_up || ReplicatedVolume::of(snap, &named).is_some_and(|successor| !successor.status.is_served())
+    })
 }
 
 /// Whether a move or a restore that has not switched yet reads or fills the volume.

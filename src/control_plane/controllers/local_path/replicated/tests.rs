@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use super::siting::{self, Need, Site};
 use super::steering::{self, Step};
+use crate::local_path::volume::NODE;
 use crate::testing::{NOW, situation};
 use skiff_client::Snapshot;
 use skiff_failover::lease::{self, Lease, State};
@@ -182,7 +183,7 @@ fn a_replaced_copy_is_erased_only_when_the_volume_has_two_current_copies() {
 #[test]
 fn a_copy_that_a_person_has_not_chosen_is_never_erased() {
     let mut cluster = Cluster::in_stage(Stage::Alone);
-    cluster.status = cluster.status.with_choice("", Seat::Standby, CopyId(7));
+    cluster.status = cluster.status.with_choice("", CopyId(2), CopyId(7));
     cluster.replace_standby(8);
     cluster.status.record.iter_mut().for_each(|record| record.stage = Stage::Paired);
     cluster.settle();
@@ -231,4 +232,40 @@ fn a_volume_is_undecided_when_no_running_node_has_a_proof() {
     assert_eq!(health(Stage::Alone, "b"), Health::Undecided);
     assert_eq!(health(Stage::Meeting, "a"), Health::Undecided);
     assert_eq!(health(Stage::Meeting, "ab"), Health::Recovering);
+}
+
+#[test]
+fn a_person_can_choose_a_replaced_copy_while_its_successor_is_incomplete() {
+    let mut cluster = Cluster::in_stage(Stage::Alone);
+    cluster.replace_standby(7);
+    cluster.status.copies[2].report.content = Content::Partial;
+    assert_eq!(Vec::from_iter(cluster.status.whole_copies().map(|copy| &copy.node)), ["a", "b"]);
+
+    cluster.status = cluster.status.with_choice("", CopyId(2), CopyId(8));
+    assert_eq!(cluster.status.at(Seat::Owner).unwrap().node, "b");
+    assert_eq!(cluster.fates(), [Fate::Kept, Fate::Current, Fate::Kept]);
+}
+
+#[test]
+fn a_converted_volume_stays_while_the_node_of_its_successor_is_down() {
+    let erases = |marks| {
+        let mut cluster = Cluster::in_stage(Stage::Paired).with_node(2, marks, None);
+        let local = cluster.lines[2].replace("/run/skiff-volumes/v/data", "/srv/v");
+        cluster.lines[2] = local.replace("annotations=", &format!("annotations={NODE}:c,"));
+        cluster.spec.retirement = Some(Retirement { seconds_left: 0, incarnation: String::new(), volume: None });
+        cluster.settle()
+    };
+    assert!(erases("ready"));
+    assert!(!erases(""));
+}
+
+#[test]
+fn a_pod_that_fits_neither_node_gets_a_copy_on_its_own() {
+    let need = |node: &str| {
+        let mut cluster = Cluster::in_stage(Stage::Paired).with_node(2, "ready labels=disk:fast", Some(State::Held));
+        cluster.lines.push(format!(r#"{POD} spec.nodeSelector={{"disk":"fast"}} {node}"#));
+        cluster.need_after(0)
+    };
+    assert_eq!(need(""), Some(Need::MovedStandby(Some("c".into()))));
+    assert_eq!(need("node=a"), None);
 }

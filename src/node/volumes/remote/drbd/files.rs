@@ -95,7 +95,9 @@ impl CopyFiles {
             return Ok(());
         }
         let file = self.open()?;
-        let extended = reserve(&file, bytes).and_then(|()| file.set_len(DATA_OFFSET + bytes));
+        let release = || file.set_len(file.metadata()?.len());
+        let extended =
+            reserve(&file, bytes).inspect_err(|_| drop(release())).and_then(|()| file.set_len(DATA_OFFSET + bytes));
         extended.and_then(|()| file.sync_all()).map_err(failed(&self.data()))
     }
 

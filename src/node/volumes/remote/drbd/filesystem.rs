@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::remote::device::{self, DeviceError, Filesystem};
 use crate::remote::tools::MountLock;
+use crate::volume_dir::if_exists;
 use crate::writeback;
 use skiff_base::mounts;
 use skiff_volume_api::replicated::{MOUNTS, mount_point};
@@ -55,26 +56,38 @@ pub fn grow(name: &str, device: &Path) -> Result<(), DeviceError> {
     Ok(MountLock::acquire(&mount_point(name))?.run("resize2fs", &[device], None).map(drop)?)
 }
 
-/// Fails while the volume is in use, as by a backup.
-pub fn unmount(name: &str) -> Result<(), DeviceError> {
+/// Whether the device has a mounted file system that has noticed damage. This does not wait for the device.
+pub fn has_errors(device: &Path) -> bool {
+    let count = Path::new("/sys/fs/ext4").join(device.file_name().unwrap_or_default()).join("errors_count");
+    fs::read_to_string(count).is_ok_and(|count| count.trim() != "0")
+}
+
+/// No pod may use the volume. One that has ended keeps its mounts in `pods` until all its volumes are released.
+///
+/// Fails while the volume is open, as for a backup.
+pub fn unmount(name: &str, device: &Path, pods: &Path) -> Result<(), DeviceError> {
+    let of_pods = mounts_below(device, pods).map_err(failed(pods))?;
+    of_pods.iter().try_for_each(|point| crate::mounts::unmount_all(point).map_err(failed(point)))?;
     device::unmount(&mount_point(name))
 }
 
-/// Ends the mounts of a device whose disk is detached, in these directories of pods and for the node.
-pub(crate) fn abandon(name: &str, device: &Path, pod_dirs: &[PathBuf]) -> io::Result<()> {
-    let number = number_of(device)?;
-    // The table has paths without links.
-    let pod_dirs = Vec::from_iter(pod_dirs.iter().filter_map(|dir| dir.canonicalize().ok()));
-    let table = mounts::read()?;
-    let points = mounts::parse(&table).filter(|mount| mount.device == number).map(|mount| mount.point);
-
-    let of_pods = points.filter(|point| pod_dirs.iter().any(|dir| point.starts_with(dir)));
-    for point in of_pods.chain([mount_point(name)]) {
+/// Ends the mounts of a device whose disk is detached, in `pods` and for the node.
+pub(crate) fn abandon(name: &str, device: &Path, pods: &Path) -> io::Result<()> {
+    for point in mounts_below(device, pods)?.into_iter().chain([mount_point(name)]) {
         crate::mounts::unmount_all(&point)?;
         // This ends the copies of the mount in other namespaces. The mount point of a `subPath` may be a file.
         let _ = fs::remove_dir(&point).or_else(|_| fs::remove_file(&point));
     }
     Ok(())
+}
+
+fn mounts_below(device: &Path, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let number = number_of(device)?;
+    // The table has paths without links.
+    let Some(dir) = if_exists(dir.canonicalize())? else { return Ok(Vec::new()) };
+    let table = mounts::read()?;
+    let points = mounts::parse(&table).filter(|mount| mount.device == number).map(|mount| mount.point);
+    Ok(points.filter(|point| point.starts_with(&dir)).collect())
 }
 
 fn number_of(device: &Path) -> io::Result<String> {

@@ -111,7 +111,7 @@ impl Attached {
 
 /// Fails unless skiff could rely on this machine's DRBD. It does not load the module, which takes memory.
 pub fn check_host() -> Result<(), DrbdError> {
-    ["drbdsetup", "drbdmeta", "drbdadm", "mkfs.ext4", "resize2fs", "blkid"]
+    ["drbdsetup", "drbdmeta", "drbdadm", "mkfs.ext4", "e2fsck", "resize2fs", "blkid"]
         .into_iter()
         .map(tools::require)
         .try_for_each(|found| found.map(drop))?;
