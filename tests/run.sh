@@ -210,6 +210,7 @@ tutorials() {
   local page
   must install_current_kubectl
   [ $# != 0 ] || set -- docs/tutorials/*.md
+  if [[ $* = *replicated-database* ]]; then must install_packages postgresql:pg_ctlcluster; fi
   for page in "$@"; do one tests/machine/tutorials/run.sh "docs/tutorials/$(basename "$page" .md).md"; done
 }
 
@@ -309,6 +310,7 @@ long)
   one "${tied[@]}" env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed $first_seed --rounds 30 --backups
   one "${tied[@]}" tests/cluster/soak/churn.py --cycles 2000
   machines
+  one tests/machine/replicated/short.sh "$SKIFF_BINARY"
   tutorials ;;
 tutorials)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
