@@ -30,6 +30,7 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
             "src/node/network/policy/ruleset.rs",
             "src/node/network/policy/spoofing.rs",
             "src/node/network/boundary/rules.rs",
+            "src/node/network/replication.rs",
         ],
     ),
     ("containerd_client", &["src/node/runtime/containerd/", "src/node/cri/client.rs"]),

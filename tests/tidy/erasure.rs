@@ -38,7 +38,20 @@ const CALLS: &[(&[&str], &[&str])] = &[
         &["write_atomic", "write_together", "truncate(true)", "OFlags::TRUNC", "O_TRUNC", "ftruncate", "PUNCH_HOLE"],
         EVERYWHERE,
     ),
-    (&["umount", "unmount(", "unmount_", "\"mkfs.{", "\"mkfs\"", "\"e2fsck\",", "wipefs", "blkdiscard"], EVERYWHERE),
+    (
+        &[
+            "umount",
+            "unmount(",
+            "unmount_",
+            "\"mkfs.{",
+            "\"mkfs\"",
+            "run(\"mkfs.",
+            "\"e2fsck\",",
+            "wipefs",
+            "blkdiscard",
+        ],
+        EVERYWHERE,
+    ),
     (&[".delete(", ".delete_with(", ".delete_all(", ".delete_collection(", "push(Step::Delete"], EVERYWHERE),
     (
         &[".remove_image(", "= Step::Delete", "return Step::Delete", "push(Step::Collect", "own_call(Verb::Delete"],

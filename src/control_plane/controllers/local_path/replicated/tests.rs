@@ -1,3 +1,5 @@
+//! The leader's decisions about one replicated volume, on a cluster of three nodes.
+
 use std::time::Duration;
 
 use super::siting::{self, Need, Site};
