@@ -83,7 +83,7 @@ start_server() {
   if [ -f "$D/s$1.pid" ] && kill -0 "$(<"$D/s$1.pid")" 2>/dev/null; then return; fi
   [ "$1" != 1 ] || join=()
   daemon "s$1" "$D/files/skiff" server --disable-agent --failover --election-timeout 2s --token $TOKEN "${join[@]}" --node-name "s$1" \
-    --default-local-storage-path /var/lib/skiff/storage --data-dir "$D/s$1" --write-kubeconfig "$D/kc$1" --{bind-address,node-ip}="10.77.0.25$1"
+    --default-local-storage-path /var/lib/skiff/storage --data-dir "$D/s$1" --write-kubeconfig "$D/kc$1" --{bind-address,node-ip}="10.77.0.25$1" --flannel-backend "${BACKEND:-vxlan}"
 }
 server_is_ready() { outside "$D/files/skiff" kubectl --kubeconfig "$D/kc$1" get --raw /readyz --request-timeout 3s; }
 kill_servers() { end_daemon s1; end_daemon s2; end_daemon s3; }

@@ -2,7 +2,7 @@
 # Sourced first by each trial, whose first argument is the binary. Isolates the trial, and keeps the evidence if it fails.
 #
 # Variables: KEEP_SECS keeps the machines of a failed trial for that long, EVIDENCE names the directory for its logs, and
-# PATIENCE_SECS limits each wait (600). CLASS=local-path tests the trial itself, without replication.
+# PATIENCE_SECS limits each wait (600). BACKEND is that of the pod network. CLASS=local-path tests the trial itself, without replication.
 HERE=$(realpath "$(dirname "$0")")
 
 if [ -z "${LAB_ISOLATED:-}" ] && [ -x "${1:-}" ]; then

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::siting::{self, Need, Site};
 use super::steering::{self, Step};
-use crate::local_path::volume::NODE;
 use crate::testing::{NOW, situation};
 use skiff_client::Snapshot;
 use skiff_failover::lease::{self, Lease, State};
@@ -253,7 +252,8 @@ fn a_converted_volume_stays_while_the_node_of_its_successor_is_down() {
     let erases = |marks| {
         let mut cluster = Cluster::in_stage(Stage::Paired).with_node(2, marks, None);
         let local = cluster.lines[2].replace("/run/skiff-volumes/v/data", "/srv/v");
-        cluster.lines[2] = local.replace("annotations=", &format!("annotations={NODE}:c,"));
+        let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["c"]}]});
+        cluster.lines[2] = format!("{local} spec.nodeAffinity.required={}", json!({"nodeSelectorTerms": [term]}));
         cluster.spec.retirement = Some(Retirement { seconds_left: 0, incarnation: String::new(), volume: None });
         cluster.settle()
     };
