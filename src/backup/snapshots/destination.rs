@@ -153,7 +153,16 @@ impl Backup {
         others.retain(|other| *other != id);
 
         let lineage = self.lineage()?;
-        Some(conclude(Observer { id, others: &others, lineage: &lineage, ledger, journal: &self.journal.lock() }))
+        let mut journal = self.journal.lock().clone();
+        if self.is_destination_at_home() {
+            journal.surveyed = journal.surveyed.max(journal.surveyed_at_home);
+        }
+        Some(conclude(Observer { id, others: &others, lineage: &lineage, ledger, journal: &journal }))
+    }
+
+    /// A survey of such a destination says nothing about a bucket that the server gets later.
+    pub(crate) fn is_destination_at_home(&self) -> bool {
+        self.s3.is_none() && self.repositories.get().is_none() && self.has_private_folder()
     }
 
     pub(crate) fn lineage(&self) -> Option<Lineage> {

@@ -30,6 +30,8 @@ pub struct Journal {
     pub(crate) began: Option<(String, i64)>,
     /// The sequence number of the last snapshot before which the destination had nothing unknown.
     pub(crate) surveyed: i64,
+    /// The same for the time in which the destination was the private folder, which goes back with an image of the disk.
+    pub(crate) surveyed_at_home: i64,
     /// The incarnation and the member ID of the server at its last survey.
     pub(crate) surveyor: Option<(String, u64)>,
     /// Restores and resets have ended these incarnations on this disk, perhaps on an older image of it.

@@ -273,7 +273,11 @@ impl Backup {
         self.set_failure(None);
         self.note(|journal| {
             journal.failure = None;
+            let elsewhere = journal.surveyed;
             journal.count_delivery(&incarnation, &stamp, is_level, order.now);
+            if self.is_destination_at_home() && is_level {
+                journal.surveyed_at_home = std::mem::replace(&mut journal.surveyed, elsewhere);
+            }
         });
         Ok(taken)
     }

@@ -88,6 +88,8 @@ pub struct Resource {
     programs: MountLock,
     /// The configuration for `drbdadm`.
     config: PathBuf,
+    /// The name and the minor at the last look. Only the holder of the lock changes them, and writes wait for each program.
+    seen: Mutex<Option<(String, u32)>>,
 }
 
 /// After this is dropped, the loop device ends with its last user. If skiff is killed before, the device stays, since a
@@ -148,13 +150,14 @@ impl Resource {
     /// `run_dir` is in memory, so that a failed disk keeps no step from being taken.
     pub fn lock(files: &CopyFiles, run_dir: &Path) -> Result<Self, DrbdError> {
         let config = run_dir.join(format!("{}.res", files.id));
-        Ok(Self { files: files.clone(), programs: MountLock::acquire(&config)?, config })
+        Ok(Self { files: files.clone(), programs: MountLock::acquire(&config)?, config, seen: Mutex::default() })
     }
 
     /// Returns `None` if the kernel has no resource for the copy.
     pub fn look(&self) -> Result<Option<Attached>, DrbdError> {
         let events = self.events()?;
         let Some(status) = Status::find(&events, self.files.id) else { return Ok(None) };
+        *self.seen.lock() = status.minor().map(|minor| (status.name.to_owned(), minor));
         let device = status.device(Settings(&self.setup(&["show", status.name])?))?;
         Ok(Some(Attached { device, figures: status.figures(), minor: status.minor() }))
     }
@@ -211,6 +214,7 @@ impl Resource {
         release().map_err(failed(&self.files.dir))?;
 
         let name = status::resource_name(self.files.id, device.attachment);
+        self.seen.lock().take();
         self.setup(&["down", &name])?;
         minor.map_or(Ok(()), |minor| helper::unregister(&self.config, &name, minor))
     }
@@ -246,9 +250,7 @@ impl Resource {
 
     /// Without force, DRBD would outdate the secondary, and let the primary go on alone.
     pub fn disconnect(&self) -> Result<(), DrbdError> {
-        let events = self.events()?;
-        let status = Status::find(&events, self.files.id).ok_or(DrbdError::NotAttached)?;
-        let Some([own, peer]) = Settings(&self.setup(&["show", status.name])?).addresses() else { return Ok(()) };
+        let Some([own, peer]) = Settings(&self.setup(&["show", &self.find()?.0])?).addresses() else { return Ok(()) };
         self.setup(&["disconnect", &own, &peer, "--force"]).map(drop)
     }
 
@@ -320,6 +322,9 @@ impl Resource {
     }
 
     fn find(&self) -> Result<(String, u32), DrbdError> {
+        if let Some(seen) = self.seen.lock().clone() {
+            return Ok(seen);
+        }
         let events = self.events()?;
         let status = Status::find(&events, self.files.id);
         status.and_then(|it| Some((it.name.to_owned(), it.minor()?))).ok_or(DrbdError::NotAttached)
