@@ -11,7 +11,8 @@ export SKIFF_VM_MEMORY=${SKIFF_VM_MEMORY:-256}
 export AGENT_FLAGS="--eviction-hard 'memory.available<1Mi'"
 
 start_sqlite() {
-  start_writer sqlite sqlite sqlite
+  # An emulated node that thrashes misses its lease. The selector exempts the pod from fail-over, which would end the pressure.
+  NODE=vm1 start_writer sqlite sqlite sqlite
   await_rows sqlite
   await_paired
 }

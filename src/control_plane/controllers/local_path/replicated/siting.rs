@@ -171,11 +171,16 @@ fn check(snap: &Snapshot, volume: &ReplicatedVolume, node: &ObjectView<Node>) ->
 }
 
 fn fits(snap: &Snapshot, pod: &ObjectView<Pod>, node: &ObjectView<Node>) -> bool {
+    is_allowed_on(snap, pod, node)
+        && untolerated(&node.spec.taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
+}
+
+/// Whether the pod's selectors and its other volumes allow the node. Its taints may be passing.
+pub fn is_allowed_on(snap: &Snapshot, pod: &ObjectView<Pod>, node: &ObjectView<Node>) -> bool {
     let claims = pod.spec.volumes.iter().filter_map(|it| it.claim_name(pod.name()));
     let volumes = claims.filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.namespace(), &name)?.volume(snap));
     volumes.filter(|volume| name_of(volume).is_none()).all(|volume| is_reachable(&volume, node))
         && node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
-        && untolerated(&node.spec.taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
 }
 
 /// The other volumes of the pods. A pod fails over only if all its volumes have a copy on the same second node.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::siting::is_allowed_on;
 use crate::local_path::{placement, reclaim};
 use crate::shared::unlisted::is_cached;
 use skiff_client::volumes::matching::is_reachable;
@@ -131,7 +132,7 @@ fn advised(snap: &Snapshot, volume: &ReplicatedVolume) -> Status {
 
     let mut status = old.clone();
     for copy in &mut status.copies {
-        copy.is_gone = copy.fate == Fate::Current && is_gone(snap, &copy.node, &pods);
+        copy.is_gone = copy.fate == Fate::Current && is_gone(snap, &copy.node, old, &pods);
         copy.is_wanted = heir.is_some_and(|heir| heir.id == copy.id);
         if copy.fate == Fate::Replaced && is_safe {
             copy.retire(Fate::Erased);
@@ -155,11 +156,16 @@ fn advised(snap: &Snapshot, volume: &ReplicatedVolume) -> Status {
 }
 
 /// A node with a pod of the volume counts only when it is fenced, because the pod has other effects than its writes.
-fn is_gone(snap: &Snapshot, name: &str, pods: &[ObjectView<Pod>]) -> bool {
+/// A pod that cannot go to the standby is not fenced, and a takeover would only end it.
+fn is_gone(snap: &Snapshot, name: &str, status: &Status, pods: &[ObjectView<Pod>]) -> bool {
     let Some(node) = snap.find::<Node>("", name) else { return true };
     let is_fenced = Lease::of(node.object()).is_some_and(|lease| lease.state == State::Fenced);
     let is_down = is_silent(&node) || !node.is_ready();
-    node.is_out_of_service() || (is_down && (is_fenced || pods.iter().all(|pod| pod.spec.node_name != name)))
+
+    let standby = snap.find::<Node>("", &status.standby_node).filter(|_| name == status.owner_node);
+    let may_follow = |pod: &ObjectView<Pod>| standby.as_ref().is_none_or(|standby| is_allowed_on(snap, pod, standby));
+    let mut own = pods.iter().filter(|pod| pod.spec.node_name == name).peekable();
+    node.is_out_of_service() || (is_down && (own.peek().is_none() || (is_fenced && own.any(may_follow))))
 }
 
 fn is_heir(snap: &Snapshot, volume: &ReplicatedVolume, standby: &Replica, pods: &[ObjectView<Pod>]) -> bool {

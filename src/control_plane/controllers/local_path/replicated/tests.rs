@@ -124,6 +124,12 @@ fn an_owner_with_a_pod_is_gone_only_when_it_is_fenced() {
 }
 
 #[test]
+fn an_owner_keeps_the_volume_for_a_pod_that_cannot_follow_it() {
+    let pinned = Cluster::in_stage(Stage::Paired).with_pod_on(r#"a spec.nodeSelector={"disk":"fast"}"#);
+    assert!(!pinned.with_node(0, "labels=disk:fast", Some(State::Fenced)).advice(Seat::Owner).is_gone);
+}
+
+#[test]
 fn only_a_current_standby_is_offered_the_volume_and_only_without_a_pod_on_the_owner() {
     let paired = || Cluster::in_stage(Stage::Paired);
     let drained = || paired().with_node(0, "ready spec.unschedulable=true", Some(State::Held));
