@@ -21,7 +21,8 @@ for n in $(seq 60); do printf -- '---\n{apiVersion: v1, kind: ConfigMap, metadat
 lab stop $L 1; lab start $L 1 server --disable-agent --write-kubeconfig $D/kc "${DESTINATION[@]}"
 is "the report" yes "$(works 'problems | grep "SnapshotsDiverged.* abandoned-n1"')"
 is "new incarnations" '[0-9a-f-]{36}' "$(incarnations)"
-is "a restore on this machine" ".*lacks the changes in abandoned-.*" "$(restore 1 1)"
+# The changed destination gets a snapshot at once, which is then the other choice.
+is "a restore on this machine" ".*(lacks the changes in|has diverged.*) abandoned-.*" "$(restore 1 1 | paste -sd " ")"
 
 save present
 is "the choices" 2 "$(restore 0 trial | grep -cE '^  (abandoned|present)-')"
