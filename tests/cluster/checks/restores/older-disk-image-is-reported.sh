@@ -22,7 +22,8 @@ lab stop $L 1; lab start $L 1 server --disable-agent --write-kubeconfig $D/kc "$
 is "the report" yes "$(works 'problems | grep "SnapshotsDiverged.* abandoned-n1"')"
 is "new incarnations" '[0-9a-f-]{36}' "$(incarnations)"
 # The changed destination gets a snapshot at once, which is then the other choice.
-is "a restore on this machine" ".*(lacks the changes in|has diverged.*) abandoned-.*" "$(restore 1 1 | paste -sd " ")"
+await "the snapshot of the new incarnation" 'named scheduled'
+is "a restore on this machine" ".*has diverged.* abandoned-.*" "$(restore 1 1 | paste -sd " ")"
 
 save present
 is "the choices" 2 "$(restore 0 trial | grep -cE '^  (abandoned|present)-')"
