@@ -21,6 +21,8 @@
 # build of skiff's shim for all nodes on this machine. SKIFF_OLD_BINARY names a binary of the previous release, and
 # SKIFF_REFUSED_BINARY one of the release before that; without them, they are built from the repository's history.
 #
+# TEST_MINUTES limits the time of `full`. The default tests and lint always run; what else does not fit counts as skipped.
+#
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it,
 # and listed before that line: SKIFF_UPSTREAM names its folder, and they then fail without it (see CONTRIBUTING.md).
 set -uo pipefail
@@ -69,6 +71,9 @@ finish() {
 }
 fail() { failed=$((failed + 1)); echo "FAILED: $*" >>"$reports/notices"; }
 skip() { skipped=$((skipped + 1)); echo "SKIPPED: $*" >>"$reports/notices"; }
+seconds_left() { echo $((${TEST_MINUTES:-100000} * 60 - SECONDS)); }
+# has_time_for WHAT MINUTES: the minutes are those of the slowest runner.
+has_time_for() { (($(seconds_left) >= $2 * 60)) || { skip "$1: TEST_MINUTES leaves no time"; false; }; }
 # Runs a command without which the tests cannot run.
 must() { "$@" || { fail "cannot run the tests without: $*"; finish; }; }
 # Runs a command that counts as one test.
@@ -93,7 +98,7 @@ isolated() { "${tied[@]}" tools/lab/isolate "$@"; }
 runner=(python3 -B tests/runner/main.py)
 suite() {
   must has_disk_space
-  count isolated "${runner[@]}" "$1" "$reports"
+  count isolated "${runner[@]}" "$1" "$reports" "${@:2}"
 }
 
 # The shim is outside the workspace.
@@ -131,9 +136,10 @@ build() {
 }
 
 extra_tests() {
+  has_time_for "the extra tests" 5 || return 0
   must install_browser
   must install_current_kubectl
-  suite extra
+  suite extra "$(seconds_left)"
 }
 
 checks() {
@@ -166,6 +172,13 @@ count_checks() {
 
 # The checks mostly wait, and leave time for the compiler. Ctrl-C ends a pipeline, but no background job.
 beside_the_old_build() { build_old_release debug >&2 | "$@"; }
+can_upgrade() {
+  if [ -z "${SKIFF_OLD_BINARY:-}" ] && ! has_commit $previous_release; then
+    skip "the upgrade from the previous release needs the commit $previous_release: run 'git fetch --unshallow'"
+    return 1
+  fi
+  has_time_for "the upgrade from the previous release" $((build_minutes + 8))
+}
 # Runs the checks of chosen.txt. Those that need the previous release come last, when it has been built.
 chosen_checks() {
   local files of_one_version of_two_versions
@@ -173,11 +186,11 @@ chosen_checks() {
   mapfile -t of_one_version < <(grep -L SKIFF_OLD_BINARY "${files[@]}")
   mapfile -t of_two_versions < <(grep -l SKIFF_OLD_BINARY "${files[@]}")
 
+  has_time_for "the checks of chosen.txt" 15 || return 0
   must install_packages "${acme_packages[@]}" chromium
   must install_current_kubectl
-  if [ -z "${SKIFF_OLD_BINARY:-}" ] && ! has_commit $previous_release; then
+  if ! can_upgrade; then
     stage "chosen checks" count_checks run_checks "${of_one_version[@]}"
-    skip "the upgrade from the previous release needs the commit $previous_release: run 'git fetch --unshallow'"
     return
   fi
   stage "chosen checks, beside the build of the previous release" count_checks beside_the_old_build run_checks "${of_one_version[@]}"
@@ -216,6 +229,7 @@ tutorials() {
 
 # It runs alone, since a machine that stalls for seconds is a fault that the test does not know of.
 short_soak() {
+  has_time_for "the soak" 7 || return 0
   if [ -e /dev/loop-control ]; then
     one "${tied[@]}" env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 19 --rounds 2
   else
@@ -266,6 +280,8 @@ case ${1:-all} in all | full | extra | coverage | shim | release | vm | long | t
 case ${1:-all} in
 all | full | extra)
   stage "tools and build" build
+  # The previous release builds in less time than this.
+  build_minutes=$((SECONDS / 60))
   [ "${1:-}" = extra ] || stage tests suite default
   if [ "${1:-all}" != all ]; then
     stage lint lint

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""main.py SUITE FOLDER - runs a suite on all cores, and shows its progress. tests/run.sh starts this at the top of the repository.
+"""main.py SUITE FOLDER [SECONDS] - runs a suite on all cores, and shows its progress. tests/run.sh starts it at the repository's top.
 
 It appends to these files in FOLDER: `stages` gets the time and the counts of each stage, `notices` what has failed or was
-skipped, and `jobs` the time of each job.
+skipped, and `jobs` the time of each job. A job that has not ended after SECONDS counts as skipped.
 """
 
+import math
 import os
 import re
 import signal
@@ -50,9 +51,9 @@ def append(file: Path, lines: list[str]) -> None:
         opened.writelines(f"{line}\n" for line in lines)
 
 
-def main(suite: str, folder: Path) -> int:
+def main(suite: str, folder: Path, limit_secs: float = math.inf) -> int:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    pool = Pool(SLOTS_PER_CORE * len(os.sched_getaffinity(0)))
+    pool = Pool(SLOTS_PER_CORE * len(os.sched_getaffinity(0)), limit_secs)
     results = []
     total = Counts()
     shown = time.monotonic()
@@ -72,8 +73,8 @@ def main(suite: str, folder: Path) -> int:
 
     append(folder / "stages", stage_rows(results))
     print(total)
-    return int(total.failed > 0 or total.passed == 0)
+    return int(total.failed > 0 or total.passed + total.skipped == 0)
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1], Path(sys.argv[2])) if len(sys.argv) == 3 else __doc__)
+    sys.exit(main(sys.argv[1], Path(sys.argv[2]), *map(float, sys.argv[3:])) if len(sys.argv) in (3, 4) else __doc__)

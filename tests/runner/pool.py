@@ -1,6 +1,7 @@
 """Runs jobs beside each other, while further jobs are still being compiled."""
 
 import contextlib
+import math
 import os
 import queue
 import subprocess
@@ -13,6 +14,8 @@ from dataclasses import dataclass
 
 from job import Job
 
+OUT_OF_TIME = (0, "SKIPPED: TEST_MINUTES leaves no time")
+
 
 @dataclass(frozen=True)
 class Result:
@@ -24,8 +27,10 @@ class Result:
 
 
 class Pool:
-    def __init__(self, slots: int) -> None:
+    def __init__(self, slots: int, limit_secs: float = math.inf) -> None:
+        """The jobs that have not ended after `limit_secs` are skipped."""
         self.slots = slots
+        self.deadline = time.monotonic() + limit_secs
         self.waiting: list[Job] = []
         self.running: list[Job] = []
         self.is_fed = False
@@ -66,27 +71,33 @@ class Pool:
         self.waiting.sort(key=lambda job: -job.priority)
         while self.waiting and (not self.running or sum(job.slots for job in [*self.running, self.waiting[0]]) <= self.slots):
             self.running.append(self.waiting.pop(0))
-            threading.Thread(target=lambda job: self.events.put(execute(job)), args=[self.running[-1]], daemon=True).start()
+            threading.Thread(target=lambda job: self.events.put(execute(job, self.deadline)), args=[self.running[-1]], daemon=True).start()
 
 
-def execute(job: Job) -> Result:
+def execute(job: Job, deadline: float) -> Result:
     began = time.monotonic()
     try:
-        status, output = (0, f"SKIPPED: it needs {job.lacks}") if job.lacks else run_process(job)
+        status, output = (0, f"SKIPPED: it needs {job.lacks}") if job.lacks else run_process(job, deadline - began)
     except OSError as error:
         status, output = 1, str(error)
     return Result(job, status, output, began, time.monotonic())
 
 
-def run_process(job: Job) -> tuple[int, str]:
+def run_process(job: Job, left_secs: float) -> tuple[int, str]:
+    if left_secs <= 0:
+        return OUT_OF_TIME
+
     # A pipe would stay open in the daemons that a test leaves behind.
     with tempfile.TemporaryFile("a+", errors="replace") as log:
         variables = os.environ | job.variables
         process = subprocess.Popen(job.command, cwd=job.directory, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(job.timeout_secs)
+            process.wait(min(job.timeout_secs, left_secs))
         if process.returncode is None:
             process.kill()
+            if left_secs < job.timeout_secs:
+                process.wait()
+                return OUT_OF_TIME
             log.write(f"\nno result after {job.timeout_secs} s\n")
 
         status = process.wait()

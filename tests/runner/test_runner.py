@@ -1,5 +1,6 @@
 """The runner must never turn a failure, or a test that did not run, into a pass."""
 
+import math
 import unittest
 from collections.abc import Iterable, Iterator
 
@@ -9,8 +10,8 @@ from pool import Pool
 ONE_PASSED = "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 9 filtered out\n"
 
 
-def run(source: Iterable[Job]) -> Counts:
-    return sum((count(result.status, result.output) for result in Pool(2).run(source, 1) if result), Counts())
+def run(source: Iterable[Job], limit_secs: float = math.inf) -> Counts:
+    return sum((count(result.status, result.output) for result in Pool(2, limit_secs).run(source, 1) if result), Counts())
 
 
 class Counting(unittest.TestCase):
@@ -34,6 +35,10 @@ class Running(unittest.TestCase):
     def test_a_job_that_hangs_or_cannot_start_fails(self) -> None:
         jobs = [Job("", "", ["sleep", "600"], timeout_secs=0.1), Job("", "", ["/no/such/program"]), Job("", "", ["true"], slots=3)]
         self.assertEqual(run(jobs), Counts(1, 2, 0))
+
+    def test_the_jobs_that_run_or_wait_at_the_limit_are_skipped(self) -> None:
+        jobs = [Job("", "", ["sleep", "600"], slots=2) for _ in range(2)]
+        self.assertEqual(run(jobs, limit_secs=0.1), Counts(0, 0, 2))
 
     def test_a_failed_build_fails_the_run(self) -> None:
         def source() -> Iterator[Job]:

@@ -23,7 +23,9 @@ fi
 
 status=0
 tools/lint/links.py "${markdown[@]}" || status=1
-$tools/bin/shellcheck "${shell[@]}" || status=1
+# It takes minutes on one core, and has to see all files at once to follow `source`.
+$tools/bin/shellcheck "${shell[@]}" &
+shellcheck=$!
 if [ ${#python[@]} -gt 0 ]; then
   # By default it takes the folders of src/ for Python packages.
   $tools/bin/ruff check --quiet --no-cache --config 'src=["."]' --line-length 140 --target-version py310 \
@@ -49,4 +51,5 @@ if [ ${#javascript[@]} -gt 0 ]; then
   done
   $tools/node_modules/.bin/tsc --project tools/lint || status=1
 fi
+wait $shellcheck || status=1
 exit $status
