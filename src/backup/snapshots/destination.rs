@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Weak;
 use std::time::Duration;
 
+use crate::journal::Distance;
 use crate::ledger::{Ledger, Place};
 use crate::lineage::{Header, Lineage};
 use crate::name::{self, Name};
@@ -153,16 +154,20 @@ impl Backup {
         others.retain(|other| *other != id);
 
         let lineage = self.lineage()?;
-        let mut journal = self.journal.lock().clone();
-        if self.is_destination_at_home() {
-            journal.surveyed = journal.surveyed.max(journal.surveyed_at_home);
-        }
-        Some(conclude(Observer { id, others: &others, lineage: &lineage, ledger, journal: &journal }))
+        let distance = self.distance();
+        Some(conclude(Observer {
+            id,
+            others: &others,
+            lineage: &lineage,
+            ledger,
+            journal: &self.journal.lock(),
+            distance,
+        }))
     }
 
-    /// A survey of such a destination says nothing about a bucket that the server gets later.
-    pub(crate) fn is_destination_at_home(&self) -> bool {
-        self.s3.is_none() && self.repositories.get().is_none() && self.has_private_folder()
+    pub(crate) fn distance(&self) -> Distance {
+        let is_at_home = self.s3.is_none() && self.repositories.get().is_none() && self.has_private_folder();
+        if is_at_home { Distance::AtHome } else { Distance::Away }
     }
 
     pub(crate) fn lineage(&self) -> Option<Lineage> {

@@ -19,6 +19,14 @@ pub const QUIET_DAYS: usize = 7;
 const ENDINGS_MAX: usize = 16;
 const DAY_SECS: i64 = 86_400;
 
+/// Where the destination lies. A survey at home says nothing about a bucket that the server gets later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Distance {
+    /// The destination is the server's private folder.
+    AtHome,
+    Away,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Journal {
@@ -96,18 +104,27 @@ impl Journal {
         Self { lineage: Some(lineage), sequence, endings, ..Self::default() }
     }
 
-    /// Notes that a snapshot has reached the destination. `was_level`: a survey has found nothing unknown there.
-    pub fn count_delivery(&mut self, incarnation: &str, stamp: &Stamp, was_level: bool, now: Timestamp) {
+    /// Notes that a snapshot has reached the destination. `level` is given if a survey has found nothing unknown there.
+    pub fn count_delivery(&mut self, incarnation: &str, stamp: &Stamp, level: Option<Distance>, now: Timestamp) {
         incarnation.clone_into(&mut self.recorded);
-        if !was_level {
-            return;
+        match level {
+            Some(Distance::AtHome) => self.surveyed_at_home = stamp.sequence,
+            Some(Distance::Away) => self.surveyed = stamp.sequence,
+            None => return,
         }
-        self.surveyed = stamp.sequence;
 
         let number = now.as_secs().div_euclid(DAY_SECS);
         if stamp.is_scheduled && self.days.iter().all(|day| day.number != number) {
             self.days.push(Day { number, sequence: stamp.sequence });
             self.days.drain(..self.days.len().saturating_sub(QUIET_DAYS));
+        }
+    }
+
+    /// The sequence number of the last snapshot before which such a destination had nothing unknown.
+    pub(crate) fn surveyed(&self, distance: Distance) -> i64 {
+        match distance {
+            Distance::AtHome => self.surveyed.max(self.surveyed_at_home),
+            Distance::Away => self.surveyed,
         }
     }
 

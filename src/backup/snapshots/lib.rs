@@ -273,11 +273,7 @@ impl Backup {
         self.set_failure(None);
         self.note(|journal| {
             journal.failure = None;
-            let elsewhere = journal.surveyed;
-            journal.count_delivery(&incarnation, &stamp, is_level, order.now);
-            if self.is_destination_at_home() && is_level {
-                journal.surveyed_at_home = std::mem::replace(&mut journal.surveyed, elsewhere);
-            }
+            journal.count_delivery(&incarnation, &stamp, is_level.then(|| self.distance()), order.now);
         });
         Ok(taken)
     }

@@ -40,7 +40,7 @@ mod tests {
     fn save_on(journal: &mut Journal, days: std::ops::Range<i64>) {
         for secs in days.map(|day| day * DAY_SECS) {
             let stamp = Stamp { sequence: secs, is_scheduled: true, ..Stamp::default() };
-            journal.count_delivery("r1", &stamp, true, Timestamp::from_secs(secs));
+            journal.count_delivery("r1", &stamp, Some(crate::journal::Distance::Away), Timestamp::from_secs(secs));
         }
     }
 

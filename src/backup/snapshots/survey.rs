@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use crate::journal::{Ending, Journal};
+use crate::journal::{Distance, Ending, Journal};
 use crate::ledger::{Ledger, Place};
 use crate::lineage::{Header, Lineage, Saved, Stamp};
 use crate::name::Name;
@@ -31,6 +31,7 @@ pub struct Observer<'a> {
     pub lineage: &'a Lineage,
     pub ledger: &'a Ledger,
     pub journal: &'a Journal,
+    pub distance: Distance,
 }
 
 /// A snapshot that is about to be saved.
@@ -187,7 +188,7 @@ impl Observer<'_> {
 
         // The revision may have caught up since. A server with peers gets from them what its disk has lost.
         let is_forgotten = saved.own_stamp().is_some_and(|stamp| {
-            self.others.is_empty() && stamp.server == self.id && stamp.sequence > self.journal.surveyed
+            self.others.is_empty() && stamp.server == self.id && stamp.sequence > self.journal.surveyed(self.distance)
         });
         saved.lineage.revision > self.lineage.revision
             || (is_forgotten && !self.ledger.owns(&saved.name, Place::Folder))

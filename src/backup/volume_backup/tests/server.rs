@@ -9,7 +9,7 @@ use crate::inheritance::Inheritance;
 use crate::record::{RECOVERED, Record};
 use crate::retention;
 use crate::testing::object;
-use skiff_backup::journal::Journal;
+use skiff_backup::journal::{Distance, Journal};
 use skiff_backup::lineage::{Header, Lineage, Saved};
 use skiff_backup::repositories::Retention;
 use skiff_backup::retention::Rule;
@@ -173,7 +173,14 @@ impl Disk {
 
     fn observe<T>(&self, conclude: impl FnOnce(Observer<'_>) -> T) -> T {
         let Self { member, ledger, journal, .. } = self;
-        conclude(Observer { id: *member, others: &[], lineage: &self.state.lineage(), ledger, journal })
+        conclude(Observer {
+            id: *member,
+            others: &[],
+            lineage: &self.state.lineage(),
+            ledger,
+            journal,
+            distance: Distance::Away,
+        })
     }
 }
 
@@ -258,7 +265,7 @@ impl Server<'_> {
         };
         let stamp = survey.enter(&order, &mut disk.ledger, &mut disk.journal);
         let name = stamp.file.clone();
-        disk.journal.count_delivery(disk.state.identity.incarnation(), &stamp, true, *now);
+        disk.journal.count_delivery(disk.state.identity.incarnation(), &stamp, Some(Distance::Away), *now);
 
         let stamp = (destination.rules == Rules::Present).then_some(stamp);
         let saved = Saved { name, lineage: disk.state.lineage(), stamp };

@@ -24,6 +24,7 @@ is "new incarnations" '[0-9a-f-]{36}' "$(incarnations)"
 # The changed destination gets a snapshot at once, which is then the other choice.
 await "the snapshot of the new incarnation" 'named scheduled'
 is "a restore on this machine" ".*has diverged.* abandoned-.*" "$(restore 1 1 | paste -sd " ")"
+is "a restore of the abandoned snapshot there" ".*lacks the changes in abandoned-.*" "$(restore 1 1 --snapshot "$(named abandoned)")"
 
 save present
 is "the choices" 2 "$(restore 0 trial | grep -cE '^  (abandoned|present)-')"
