@@ -144,7 +144,7 @@ impl Setup {
             gateway: self.backup_gateway.clone(),
             gate,
             missing_directories,
-            links: Links::new(self.node.name.clone(), plan.names.clone(), self.network.backend)
+            links: Links::new(self.node.name.clone(), plan.names.clone(), self.network.backend, &plan.paths.run)
                 .start(scope, plan.nftables.clone()),
         };
         let shutdown = skiff_kubelet::start(scope, self.kubelet(scope, problems), shared);

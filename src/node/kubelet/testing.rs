@@ -245,6 +245,6 @@ fn settings() -> settings::Settings {
 }
 
 pub fn no_replicas() -> Arc<Replicas> {
-    let links = Links::new("n1".into(), KernelNames::of(None), Default::default());
+    let links = Links::new("n1".into(), KernelNames::of(None), Default::default(), "/nonexistent".as_ref());
     Arc::new(Replicas::new(links.into()))
 }

@@ -4,28 +4,32 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use nftables::expr::MetaKey;
 use nftables::stmt::Statement;
 use nftables::types::{NfChainType, NfFamily, NfHook};
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use crate::nft::expr::{address, destination, destination_port, is, is_not, meta, number, set, source, text};
 use crate::nft::{ApplyError, Family, Rules, Table, Transaction, monitor};
 use crate::{KernelNames, overlay};
 use skiff_base::error::ErrorChain;
+use skiff_base::fs::{read_if_exists, write_atomic};
 use skiff_base::service::Scope;
 use skiff_client::Snapshot;
 use skiff_object::view::Node;
 use skiff_settings::Backend;
 
 const INPUT: &str = "input";
+const FILE: &str = "replication-links.json";
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Both ends listen on the same port, and connect to each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ends {
     pub own: SocketAddr,
     pub peer: SocketAddr,
@@ -34,6 +38,8 @@ pub struct Ends {
 pub struct Links {
     node: String,
     backend: Backend,
+    /// This has the links until the next boot, so that the first rules after a restart of skiff leave out none.
+    file: PathBuf,
     state: Mutex<(Filter, Table<Filter>)>,
 }
 
@@ -46,10 +52,13 @@ struct Filter {
 }
 
 impl Links {
-    pub fn new(node: String, names: KernelNames, backend: Backend) -> Self {
+    pub fn new(node: String, names: KernelNames, backend: Backend, run_dir: &Path) -> Self {
         let table = Table::new(NfFamily::INet, &names.replication_table, INPUT);
-        let filter = Filter { names: names.into(), backend, links: BTreeMap::new() };
-        Self { node, backend, state: Mutex::new((filter, table)) }
+        let file = run_dir.join(FILE);
+        // Without the file, each volume brings its rules back at its next step.
+        let saved = read_if_exists(&file).ok().flatten().and_then(|text| serde_json::from_str(&text).ok());
+        let filter = Filter { names: names.into(), backend, links: saved.unwrap_or_default() };
+        Self { node, backend, file, state: Mutex::new((filter, table)) }
     }
 
     /// Keeps the rules in the kernel until the scope stops.
@@ -86,6 +95,13 @@ impl Links {
             Some(ends) => filter.links.insert(volume.to_owned(), ends),
             None => filter.links.remove(volume),
         };
+        if before != ends {
+            let text = skiff_object::tree::to_tree(&filter.links).to_string();
+            if let Err(error) = write_atomic(&self.file, text.as_bytes(), 0o600) {
+                tracing::warn!(error = %ErrorChain(&error), "cannot remember the links of replicated volumes");
+            }
+        }
+
         match (filter.links.is_empty(), before) {
             (false, _) => table.apply(filter.clone()).await,
             (true, Some(_)) => table.remove().await,
