@@ -52,6 +52,10 @@ fn main() -> ExitCode {
         Some(name) if name == skiff_restic::jail::PROGRAM => return skiff_restic::jail::main(),
         _ => (),
     }
+    // A shell starts this one, and cannot choose its name.
+    if std::env::args_os().nth(1).is_some_and(|command| command == skiff_kubelet::rescue::COMMAND) {
+        return skiff_kubelet::rescue::main();
+    }
     if let Some(code) = std::env::args().next().and_then(|argv0| skiff_network::cni::run_if_named(&argv0)) {
         return code;
     }

@@ -45,6 +45,7 @@ use context::{Context, ContextRef};
 use missing_directories::MissingDirectories;
 use node::facts::Facts;
 use replicas::Replicas;
+pub use replicas::rescue;
 use shutdown::Shutdown;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;

@@ -142,7 +142,7 @@ pub fn detach_all(paths: &Paths) -> Result<(), DrbdError> {
     let attachments = Attachments::of(paths);
     let failed = |source| DrbdError::Io { path: attachments.0.clone(), source };
     let detach = |name: &str, files: &CopyFiles| {
-        let resource = Resource::lock(files, attachments.dir())?;
+        let resource = Resource::lock_after_kill(files, attachments.dir())?;
         if let Some(attached) = resource.look()? {
             write_back(name);
             resource.down(|| abandon(paths, name, &attached, &users(paths, name)?))?;

@@ -15,7 +15,7 @@ use skiff_replication::record::{AttachmentId, LinkId};
 use skiff_volume_api::replicated::{Condition, Stage, Status};
 use skiff_volumes::drbd::filesystem::{self, History};
 use skiff_volumes::drbd::{Attached, Resource};
-use skiff_volumes::replicated::{self, Gate};
+use skiff_volumes::replicated::Gate;
 
 const COMPARISON_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A backup may have the volume open, and a full disk may get room.
@@ -201,13 +201,8 @@ impl Keeper {
         };
         if is_due {
             let files = sight.resource.files.clone();
-            // The space may be reserved already, from before a restart.
-            let reserve = move || {
-                let missing = files.missing_bytes(wanted).map_err(|error| ErrorChain(&error).to_string())?;
-                replicated::check_room(&files.dir, missing).map_err(|unfit| unfit.to_string())?;
-                files.reserve(wanted).map_err(|error| ErrorChain(&error).to_string())
-            };
-            let result = Scope::blocking(reserve).await.map_err(|why| format!("cannot grow the volume: {why}"));
+            let result = Scope::blocking(move || files.reserve(wanted)).await;
+            let result = result.map_err(|error| format!("cannot grow the volume: {}", ErrorChain(&error)));
             self.upkeep.reservation = Some((wanted, now, result));
         }
 

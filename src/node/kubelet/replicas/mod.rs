@@ -8,6 +8,7 @@ mod events;
 mod former;
 mod keeper;
 mod link;
+pub mod rescue;
 mod steps;
 mod store;
 
@@ -16,12 +17,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::process::Child;
 use tokio::sync::watch;
 
 use self::keeper::Keeper;
 use crate::context::{Context, ContextRef};
 use crate::pods::manager::Pods;
 use skiff_base::service::{OwnedScope, Scope};
+use skiff_cri::paths::Paths;
 use skiff_network::replication::Links;
 use skiff_object::kind::NODE;
 use skiff_volume_api::replicated::VOLUMES_OF_NODE;
@@ -118,6 +121,7 @@ pub(crate) async fn run(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>, repli
     let mut standings = replicas.standings.subscribe();
     let mut tasks: BTreeMap<String, OwnedScope> = BTreeMap::new();
     let mut follower: Option<OwnedScope> = None;
+    let mut rescuer = None;
     loop {
         tasks.retain(|name, _| standings.borrow_and_update().contains_key(name));
         for name in listed(ctx).into_iter().chain(Vec::from_iter(attached.keys().cloned())) {
@@ -137,10 +141,24 @@ pub(crate) async fn run(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>, repli
                 own
             })
         });
+        keep_rescuer(&mut rescuer, !tasks.is_empty(), &ctx.paths);
         tokio::select! {
             _ = nodes.next() => (),
             _ = standings.changed() => (),
         }
+    }
+}
+
+/// The shell has to outlive a skiff that stops, so dropping it leaves it running.
+fn keep_rescuer(shell: &mut Option<Child>, is_needed: bool, paths: &Paths) {
+    shell.take_if(|shell| !matches!(shell.try_wait(), Ok(None)));
+    let result = match (shell.as_mut(), is_needed) {
+        (None, true) => rescue::watch(paths).map(|started| *shell = Some(started)),
+        (Some(running), false) => running.start_kill().map(|()| *shell = None),
+        (None, false) | (Some(_), true) => Ok(()),
+    };
+    if let Err(error) = result {
+        tracing::warn!(%error, "cannot start or end the shell that watches skiff for its replicated volumes");
     }
 }
 

@@ -13,12 +13,13 @@ use crate::failover::remains;
 use skiff_base::error::ErrorChain;
 use skiff_base::rand::SystemRand;
 use skiff_base::service::Scope;
+use skiff_cri::paths::Paths;
 use skiff_network::replication::Ends;
 use skiff_replication::local::{Disk, Role};
 use skiff_replication::record::{AttachmentId, LinkId};
 use skiff_replication::step::Step;
 use skiff_volume_api::replicated::{Content, Record, Seat, Stage, Status};
-use skiff_volumes::drbd::{DrbdError, Resource, Route};
+use skiff_volumes::drbd::{Attached, DrbdError, Resource, Route};
 use skiff_volumes::replicated::{self, Gate};
 
 /// After a failed step, the disk gets this long to recover, and the other node to take over.
@@ -177,16 +178,7 @@ impl Keeper {
         let _ = tokio::time::timeout(IDLE_TIMEOUT, join_all(paused.iter().map(|pod| pod.until_idle()))).await;
 
         let (name, paths, killed) = (self.name.clone(), self.ctx.paths.clone(), uids.clone());
-        let result = run(sight, move |resource| {
-            let are_ended = killed.is_empty() || remains::kill(&killed);
-            resource.down(|| {
-                if !are_ended {
-                    kill_until_ended(&killed)?;
-                }
-                replicated::abandon(&paths, &name, &attached, &killed)
-            })
-        })
-        .await;
+        let result = run(sight, move |resource| kill_and_remove(resource, &paths, &name, &attached, &killed)).await;
 
         // Even after a failure, the gate keeps them from the volume.
         paused.iter().for_each(|pod| pod.forget_volumes());
@@ -220,6 +212,23 @@ pub async fn run(
 ) -> Result<(), DrbdError> {
     let resource = sight.resource.clone();
     Scope::blocking(move || command(&resource)).await
+}
+
+/// Rule 7. `uids` are the pods that have the volume `name`. Blocks.
+pub fn kill_and_remove(
+    resource: &Resource,
+    paths: &Paths,
+    name: &str,
+    attached: &Attached,
+    uids: &BTreeSet<String>,
+) -> Result<(), DrbdError> {
+    let are_ended = uids.is_empty() || remains::kill(uids);
+    resource.down(|| {
+        if !are_ended {
+            kill_until_ended(uids)?;
+        }
+        replicated::abandon(paths, name, attached, uids)
+    })
 }
 
 fn kill_until_ended(uids: &BTreeSet<String>) -> io::Result<()> {

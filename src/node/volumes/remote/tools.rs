@@ -90,6 +90,21 @@ impl MountLock {
         }
     }
 
+    /// Removes a lock that only a killed process has, which a thread in the kernel keeps from ending.
+    pub(crate) fn break_if_orphaned(mount_point: &Path) -> Result<(), ToolError> {
+        let path = Self::path_of(mount_point);
+        let failed = |source| ToolError::Lock { path: path.clone(), source };
+        let Some(lock) = if_exists(path.canonicalize()).map_err(failed)? else { return Ok(()) };
+
+        // Such a process shows no files. Any other one may end meanwhile.
+        let processes = fs::read_dir("/proc").map_err(failed)?.flatten();
+        let mut open_files = processes.flat_map(|process| fs::read_dir(process.path().join("fd"))).flatten().flatten();
+        if open_files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == lock)) {
+            return Ok(());
+        }
+        if_exists(fs::remove_file(&path)).map(drop).map_err(failed)
+    }
+
     /// As [`run`].
     pub fn run(
         &self,
@@ -199,6 +214,16 @@ mod tests {
         let error = require("mount.nfs.absent").unwrap_err();
         assert!(error.to_string().contains("install the package nfs-common"), "{error}");
         assert_eq!(error.exit_code(), None);
+    }
+
+    #[test]
+    fn the_lock_of_a_living_process_is_not_broken() {
+        let dir = tempfile::tempdir().unwrap();
+        let point = dir.path().join("mount");
+        let _lock = MountLock::acquire(&point).unwrap();
+
+        MountLock::break_if_orphaned(&point).unwrap();
+        assert!(matches!(MountLock::acquire(&point), Err(ToolError::StillRunning(_))));
     }
 
     #[test]

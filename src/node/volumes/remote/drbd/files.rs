@@ -12,6 +12,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use serde::{Deserialize, Serialize};
 
 use super::{DrbdError, failed};
+use crate::replicated;
 use crate::volume_dir::if_exists;
 use skiff_base::fs::{private_dir, read_if_exists, remove_if_exists, write_atomic};
 use skiff_replication::local::Note;
@@ -75,14 +76,9 @@ impl CopyFiles {
         Ok(fs::metadata(&path).map_err(failed(&path))?.len().saturating_sub(DATA_OFFSET))
     }
 
-    /// How much more of the disk a volume of this size would take.
-    pub fn missing_bytes(&self, bytes: u64) -> Result<u64, DrbdError> {
-        let path = self.data();
-        Ok(bytes.saturating_sub(fs::metadata(&path).map_err(failed(&path))?.blocks() * SECTOR_BYTES))
-    }
-
     /// Sets space aside for a volume of this size, and gives back what an earlier call has taken beyond it.
     pub fn reserve(&self, bytes: u64) -> Result<(), DrbdError> {
+        self.check_room(bytes)?;
         let file = self.open()?;
         let release = || file.set_len(file.metadata()?.len());
         let reserved = release().and_then(|()| reserve(&file, bytes)).inspect_err(|_| drop(release()));
@@ -94,6 +90,8 @@ impl CopyFiles {
         if self.bytes()? >= bytes {
             return Ok(());
         }
+        // The size may be the other node's word.
+        self.check_room(bytes)?;
         let file = self.open()?;
         let release = || file.set_len(file.metadata()?.len());
         let extended =
@@ -130,6 +128,13 @@ impl CopyFiles {
         self.flush()?;
         let path = self.note_path();
         Ok(write_atomic(&path, &sector_of(note).map_err(failed(&path))?, 0o600)?)
+    }
+
+    /// Fails if a volume of this size would have the node evict pods. The space may be reserved already.
+    fn check_room(&self, bytes: u64) -> Result<(), DrbdError> {
+        let path = self.data();
+        let taken = fs::metadata(&path).map_err(failed(&path))?.blocks() * SECTOR_BYTES;
+        replicated::check_room(&self.dir, bytes.saturating_sub(taken)).map(drop).map_err(DrbdError::NoRoom)
     }
 
     /// A note may vouch for writes that have only reached the disk's cache.
@@ -236,6 +241,8 @@ mod tests {
         files.extend(4 << 20).unwrap();
         files.extend(2 << 20).unwrap();
         assert_eq!((files.bytes().unwrap(), allocated_mib()), (4 << 20, 6));
+
+        assert!(matches!(files.extend(1 << 60), Err(DrbdError::NoRoom(_))));
     }
 
     fn head_of(file: &File) -> [u8; 4] {

@@ -23,6 +23,7 @@ use skiff_base::fs::{FileError, remove_if_exists, write_atomic};
 use skiff_replication::local::{Device, Link, Note, Role};
 use skiff_replication::record::{AttachmentId, LinkId, Origin};
 use skiff_replication::status::{self, Figures, Settings, Status, UnknownState};
+use skiff_volume_api::mirror::Unfit;
 
 const MODULE_VERSION: &str = "/sys/module/drbd/version";
 /// Other users of DRBD number their devices from 0, or from 1,000.
@@ -58,6 +59,8 @@ pub enum DrbdError {
     NoModule(#[source] ToolError),
     #[error("{} has a copy already", .0.display())]
     Exists(PathBuf),
+    #[error("{0}")]
+    NoRoom(Unfit),
     #[error("the copy is not attached")]
     NotAttached,
     #[error("DRBD does not let go of the disk")]
@@ -149,8 +152,14 @@ fn known_version(version: &str) -> Result<(), DrbdError> {
 impl Resource {
     /// `run_dir` is in memory, so that a failed disk keeps no step from being taken.
     pub fn lock(files: &CopyFiles, run_dir: &Path) -> Result<Self, DrbdError> {
-        let config = run_dir.join(format!("{}.res", files.id));
+        let config = config_of(files, run_dir);
         Ok(Self { files: files.clone(), programs: MountLock::acquire(&config)?, config, seen: Mutex::default() })
+    }
+
+    /// As [`Self::lock`], where a killed skiff may be unable to end and so to release its lock.
+    pub fn lock_after_kill(files: &CopyFiles, run_dir: &Path) -> Result<Self, DrbdError> {
+        MountLock::break_if_orphaned(&config_of(files, run_dir))?;
+        Self::lock(files, run_dir)
     }
 
     /// Returns `None` if the kernel has no resource for the copy.
@@ -347,6 +356,10 @@ impl Resource {
         let arguments = [&["--force", "-", "v08", disk, "flex-external"], command].concat();
         Ok(self.programs.run("drbdmeta", &arguments, None).map(drop)?)
     }
+}
+
+fn config_of(files: &CopyFiles, run_dir: &Path) -> PathBuf {
+    run_dir.join(format!("{}.res", files.id))
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> DrbdError {
