@@ -112,7 +112,7 @@ impl Context {
                     object["metadata"]["annotations"][SELECTED_NODE] = node.into();
                     (&PERSISTENT_VOLUME_CLAIM, object)
                 }
-                Binding::Wait(_) => continue,
+                Binding::Wait(_) | Binding::Later(_) => continue,
             };
             let written = self.client.update(kind, object).await?;
             self.cache.reached(&kind.resource(), written.revision()).await;

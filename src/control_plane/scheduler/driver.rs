@@ -19,7 +19,7 @@ use super::extender::{ExtenderError, Extenders};
 use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
 use super::metrics;
-use super::prebind::{Placed, Progress, WaitingPods};
+use super::prebind::{Binding, Placed, Progress, WaitingPods};
 use super::preempt::{self, NoPreemption, Nomination, Preemption};
 use super::queue::Queue;
 use skiff_base::rand::RandRef;
@@ -249,6 +249,7 @@ impl State {
             }
             match placed.progress(&self.cluster, now) {
                 Progress::Waiting => self.waiting.add(placed),
+                Progress::Bound if placed.has_later_claims => _ = self.retry(&placed.pod, now),
                 Progress::Bound => bindings.push(self.bind(context, placed)),
                 Progress::Failed(why) => self.give_up(context, &placed, &why),
             }
@@ -421,9 +422,11 @@ impl State {
         self.cluster.assume(pod.clone(), &node);
         self.queue.on_event(ClusterEvent::PodPlaced, now);
 
-        let volumes = bindings.iter().map(|binding| binding.claim().key());
+        let (later, due): (Vec<_>, Vec<_>) = bindings.iter().partition(|it| matches!(it, Binding::Later(_)));
+        let volumes = due.iter().map(|binding| binding.claim().key());
         let claims = volumes.chain(reservations.iter().map(|it| &it.key)).cloned().collect();
-        let placed = Placed { pod, node, started, deadline: started + profile.args.bind_timeout, claims };
+        let deadline = started + profile.args.bind_timeout;
+        let placed = Placed { pod, node, started, deadline, claims, has_later_claims: !later.is_empty() };
         if placed.claims.is_empty() && placed.pod.pod.status.extended_resource_claim_status.is_none() {
             return self.bind(context, placed);
         }

@@ -19,6 +19,8 @@ pub enum Binding {
     Provision(Claim),
     /// One of these is under way already.
     Wait(Claim),
+    /// The pod is scheduled again for this claim, when its other claims are bound.
+    Later(Claim),
 }
 
 /// A decision for a claim.
@@ -44,6 +46,8 @@ pub struct Placed {
     pub deadline: Duration,
     /// PersistentVolumeClaims and ResourceClaims.
     pub claims: Vec<Key>,
+    /// The pod has further claims, which wait for these.
+    pub has_later_claims: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -62,7 +66,7 @@ pub struct WaitingPods {
 impl Binding {
     pub fn claim(&self) -> &Claim {
         match self {
-            Self::Take(claim, _) | Self::Provision(claim) | Self::Wait(claim) => claim,
+            Self::Take(claim, _) | Self::Provision(claim) | Self::Wait(claim) | Self::Later(claim) => claim,
         }
     }
 
@@ -80,14 +84,14 @@ impl AssumedVolumes {
                     Assumed::Volume(volume.clone())
                 }
                 Binding::Provision(_) => Assumed::Node(node.to_owned()),
-                Binding::Wait(_) => continue,
+                Binding::Wait(_) | Binding::Later(_) => continue,
             };
             self.by_claim.insert(binding.claim().key().clone(), decision);
         }
     }
 
     pub fn forget(&mut self, bindings: &[Binding]) {
-        for binding in bindings.iter().filter(|binding| !matches!(binding, Binding::Wait(_))) {
+        for binding in bindings.iter().filter(|binding| matches!(binding, Binding::Take(..) | Binding::Provision(_))) {
             if let Some(Assumed::Volume(volume)) = self.by_claim.remove(binding.claim().key()) {
                 self.taken.remove(volume.key());
             }

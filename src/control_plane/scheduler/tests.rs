@@ -33,6 +33,9 @@ pub fn placements_with(profile: &Profile, situation: &str) -> String {
                     if let Binding::Take(claim, volume) = binding {
                         output.push_str(&format!("  {} takes {}\n", claim.name(), volume.name()));
                     }
+                    if let Binding::Later(claim) = binding {
+                        output.push_str(&format!("  {} comes later\n", claim.name()));
+                    }
                 }
                 for device in reservations.iter().flat_map(|it| &it.allocation).flat_map(|it| &it.devices) {
                     let share: String = device.consumed_capacity.values().map(|amount| format!(" {amount}")).collect();

@@ -98,6 +98,14 @@ fn a_volume_is_provisioned_where_the_class_and_the_capacity_allow_it() {
 }
 
 #[test]
+fn the_other_claims_of_a_pod_wait_until_its_replicated_volume_has_nodes() {
+    let replicated = class("volume.skiff.io/replicated").replace("storageclass c", "storageclass r");
+    let of_replicated = claim("y", "1Gi").replace("Name=c", "Name=r");
+    let objects = [class("d"), replicated, claim("x", "1Gi"), of_replicated, pod("p", &["x", "y"])];
+    assert!(placed(&objects).ends_with("\n  x comes later\n"));
+}
+
+#[test]
 fn a_local_clone_is_made_on_the_node_of_its_source() {
     let provisioned = "annotations=pv.kubernetes.io/provisioned-by:rancher.io/local-path";
     let objects = [
@@ -156,6 +164,7 @@ fn a_placed_pod_waits_only_while_its_claim_may_still_be_bound_on_its_node() {
     let progress = |objects: &str, seconds| {
         let snap = snapshot(&format!("{NODES} pod p\n {objects}"));
         let placed = Placed {
+            has_later_claims: false,
             pod: PodInfo::new(snap.find("default", "p").unwrap()),
             node: "n1".into(),
             started: Duration::ZERO,

@@ -126,13 +126,20 @@ impl PodClaims {
 
     /// How each unbound claim gets a volume on the node.
     pub(crate) fn bindings(&self, cluster: &Cluster, node: &ObjectView<Node>) -> Result<Vec<Binding>, Refusal> {
+        // The leader may find this node unfit for a copy. Another volume that is made here would then strand the pod.
+        let awaits_copies = self.unbound.iter().any(OpenClaim::is_replicated);
+
         let mut bindings = Vec::new();
         for open in &self.unbound {
             let is_taken = |key: &Key| {
                 cluster.assumed_volumes.is_taken(key) || bindings.iter().any(|other: &Binding| other.takes(key))
             };
             let binding = open.binding(&cluster.snap, node, &is_taken)?;
-            bindings.push(binding);
+            bindings.push(if awaits_copies && !open.is_replicated() {
+                Binding::Later(open.claim.clone())
+            } else {
+                binding
+            });
         }
         Ok(bindings)
     }
@@ -158,6 +165,10 @@ impl OpenClaim {
         let source = source.and_then(|source| local::Source::find(snap, claim.namespace(), source).ok());
 
         Self { reserved: matching::reserved_volume(snap, &claim), claim, class, decided, capacities, source }
+    }
+
+    fn is_replicated(&self) -> bool {
+        self.class.provisioner == replicated::PROVISIONER
     }
 
     fn binding(
