@@ -93,6 +93,12 @@ pub const SCHEDULING: &[Row] = &[
     ("free ports", "HostPortTaken", HOST_PORT),
     ("PersistentVolume's node", "VolumeOnOtherNode", "Let the pod run on the node of its volume, or move the volume."),
     (
+        "copy of a replicated volume",
+        "VolumeOnOtherNode",
+        "All pods of a replicated volume run on its owner. End those that are there, as `strategy: Recreate` does, \
+         and see `skiff volume list`.",
+    ),
+    (
         "available persistent volumes",
         "NoVolumeFits",
         "Its claim's class creates no volumes: create a PersistentVolume that fits.",

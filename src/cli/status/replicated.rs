@@ -72,6 +72,15 @@ fn of_volume(volume: &ReplicatedVolume, health: Health, now: Timestamp) -> Optio
             format!("only node {owner} has all data of claim {claim}{because}"),
             format!("Keep node {owner} running, and bring the other node back or add one. It gets a copy by itself."),
         ),
+        Health::Recovering if status.is_served() && status.is_paired() => Problem::warning(
+            "VolumeOwnerDown",
+            format!("node {owner} is down, and keeps the volume of claim {claim} for its pods"),
+            format!(
+                "Pods that can run on node {} fail over by themselves, so correct the selectors of the others. If the \
+                 machine is gone for good, run `skiff node remove {owner}`.",
+                status.standby_node
+            ),
+        ),
         Health::Recovering | Health::Undecided | Health::Unplaced => Problem::error(
             "VolumeNotServed",
             format!("no node serves the volume of claim {claim}: {}", obstacle?),

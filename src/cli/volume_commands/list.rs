@@ -24,7 +24,7 @@ use skiff_object::time::human_duration;
 use skiff_object::{Options, Reason, TreePath};
 use skiff_volume_api::mirror::{self, Action, DeletedVolume, OldDirectory, Request};
 use skiff_volume_api::relocation::{kept_directories, records};
-use skiff_volume_api::replicated::{COPIES_DIR, Fate, Replica, ReplicatedVolume, name_in};
+use skiff_volume_api::replicated::{COPIES_DIR, Fate, Health, Replica, ReplicatedVolume, name_in};
 
 const DEFAULT_DIR: &str = "/var/lib/skiff/storage";
 const OLD_DIRECTORY_HELP: &str = "
@@ -68,6 +68,11 @@ pub async fn volumes(flags: ListFlags) -> Result<()> {
     let api = Api::connect(&flags.api.kubeconfig).await?;
     let mut inventory = Inventory::read(&api, flags.api.scope()).await?;
     inventory.inspect(&api, Detail::Usage).await;
+    for volume in &mut inventory.volumes {
+        // During a handover, no node has the directory.
+        let replicated = name_in(volume.path.as_ref()).and_then(|name| inventory.copies.find(name));
+        volume.missing &= replicated.is_none_or(|it| inventory.copies.health(it) != Health::Recovering);
+    }
     let orphans = match flags.api.namespace {
         None => find_orphans(&api, &mut inventory).await?,
         Some(_) => Vec::new(),

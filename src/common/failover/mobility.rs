@@ -129,13 +129,14 @@ pub fn volume_key(claim: &ObjectRef) -> Option<Key> {
 
 /// Returns whether the pod's successor could go to this other node now, as far as labels and taints tell.
 pub fn could_move_to(pod: &Pod, node: &ObjectView<Node>) -> bool {
-    node.name() != pod.spec.node_name
-        && node.is_ready()
-        && selects(pod, node)
-        && untolerated(&node.spec.taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
+    node.name() != pod.spec.node_name && node.is_ready() && selects(pod, node) && tolerates(pod, &node.spec.taints)
 }
 
-fn selects(pod: &Pod, node: &ObjectView<Node>) -> bool {
+pub fn tolerates(pod: &Pod, taints: &[Taint]) -> bool {
+    untolerated(taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
+}
+
+pub fn selects(pod: &Pod, node: &ObjectView<Node>) -> bool {
     node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
 }
 
@@ -143,7 +144,7 @@ fn selects(pod: &Pod, node: &ObjectView<Node>) -> bool {
 fn is_reserved(pod: &Pod, node: &Node) -> bool {
     let mut lasting = node.spec.taints.clone();
     lasting.retain(|taint| !PASSING_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix)));
-    untolerated(&lasting, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_some()
+    !tolerates(pod, &lasting)
 }
 
 /// A toleration without an end is Kubernetes' way to keep a pod on an unreachable node.

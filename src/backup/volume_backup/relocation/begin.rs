@@ -194,7 +194,11 @@ impl Relocator {
             match room {
                 Ok(room) if room.is_taken => obstacle = Some(Obstacle::Waiting(format!("{place} exists"))),
                 Ok(room) if room.bytes.is_some_and(|free| free < bytes) => {
-                    let why = format!("node {} has no room for {} MiB", place.node, bytes.div_ceil(1 << 20));
+                    let mib = bytes.div_ceil(1 << 20);
+                    let why = match replicated::name_in(place.path.as_ref()) {
+                        Some(_) => format!("the files need {mib} MiB, which the claim's size does not give: raise it"),
+                        None => format!("node {} has no room for {mib} MiB", place.node),
+                    };
                     obstacle = obstacle.or(Some(Obstacle::Refused(why)));
                 }
                 Ok(room) => roomy.push((room, place)),

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::steering::is_ending;
-use skiff_client::volumes::matching::is_reachable;
+use super::steering::{holder, is_allowed_on, is_ending};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_failover::lease::Lease;
-use skiff_object::view::{AUTONOMOUS_LABEL, Node, PersistentVolumeClaim, Pod, StorageClass, node_matches, untolerated};
+use skiff_failover::mobility::tolerates;
+use skiff_object::view::{AUTONOMOUS_LABEL, Node, Pod, StorageClass};
 use skiff_volume_api::handover::Wish;
 use skiff_volume_api::replicated::{
     COPIES_DIR, Condition, Content, CopyId, Fate, Record, Replica, ReplicatedVolume, Seat, Stage, Status,
-    cached_incarnation, directory_name, name_of,
+    cached_incarnation, directory_name,
 };
 
 /// Other users of DRBD have ports from 7000 on. NodePorts and the kernel's own choices lie above these.
@@ -88,6 +88,8 @@ pub fn need(snap: &Snapshot, volume: &ReplicatedVolume, degraded_for: Duration) 
 
 /// A node without a copy that the pods need: they can run on neither of its nodes, or another volume of theirs is there.
 fn better_standby(snap: &Snapshot, volume: &ReplicatedVolume) -> Option<String> {
+    // During a conversion, the pods still have the local volume, which ties them to its node.
+    holder(snap, volume)?;
     let pods = pods_of(snap, volume);
     let suits = |name: &str| snap.find::<Node>("", name).is_some_and(|it| pods.iter().all(|pod| fits(snap, pod, &it)));
     let nodes_of = |it: &ReplicatedVolume| [it.status.owner_node.clone(), it.status.standby_node.clone()];
@@ -171,16 +173,7 @@ fn check(snap: &Snapshot, volume: &ReplicatedVolume, node: &ObjectView<Node>) ->
 }
 
 fn fits(snap: &Snapshot, pod: &ObjectView<Pod>, node: &ObjectView<Node>) -> bool {
-    is_allowed_on(snap, pod, node)
-        && untolerated(&node.spec.taints, &pod.spec.tolerations, &["NoSchedule", "NoExecute"]).is_none()
-}
-
-/// Whether the pod's selectors and its other volumes allow the node. Its taints may be passing.
-pub fn is_allowed_on(snap: &Snapshot, pod: &ObjectView<Pod>, node: &ObjectView<Node>) -> bool {
-    let claims = pod.spec.volumes.iter().filter_map(|it| it.claim_name(pod.name()));
-    let volumes = claims.filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.namespace(), &name)?.volume(snap));
-    volumes.filter(|volume| name_of(volume).is_none()).all(|volume| is_reachable(&volume, node))
-        && node_matches(&pod.spec.node_selector, pod.spec.affinity.as_deref(), &node.meta().labels, node.name())
+    is_allowed_on(snap, pod, node) && tolerates(pod, &node.spec.taints)
 }
 
 /// The other volumes of the pods. A pod fails over only if all its volumes have a copy on the same second node.

@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use super::siting::is_allowed_on;
 use crate::local_path::{placement, reclaim};
 use crate::shared::unlisted::is_cached;
 use skiff_client::volumes::matching::is_reachable;
 use skiff_client::volumes::{Claim, Volume};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_failover::lease::{Lease, State};
-use skiff_failover::mobility::{could_move_to, names_its_node};
+use skiff_failover::mobility::{could_move_to, names_its_node, selects};
 use skiff_failover::suspicion::is_silent;
 use skiff_object::Tree;
 use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
-use skiff_object::view::{Node, PersistentVolume, Pod};
+use skiff_object::view::{Node, PersistentVolume, PersistentVolumeClaim, Pod, SHUTTING_DOWN};
 use skiff_volume_api::backups::{HELD, RelocationPhase, VOLUME_MOVE, VOLUME_RESTORE, VolumeMove};
 use skiff_volume_api::handover::Wish;
 use skiff_volume_api::relocation::records;
@@ -73,7 +72,10 @@ pub fn strays(snap: &Snapshot, volume: &ReplicatedVolume) -> Vec<ObjectView<Pod>
     let status = &volume.status;
     let owner = status.at(Seat::Owner).and_then(|owner| snap.find::<Node>("", &owner.node));
     let Some(owner) = owner.filter(|_| status.is_served()) else { return Vec::new() };
-    let heir = status.at(Seat::Standby).filter(|standby| standby.is_wanted).map(|standby| standby.node.as_str());
+    // The target of a move is not wanted yet while the old pods are ending.
+    let is_target = |node: &str| Wish::of(snap, volume) == Some(Wish::OwnerOn(node.into()));
+    let heir = status.at(Seat::Standby).filter(|standby| standby.is_wanted || is_target(&standby.node));
+    let heir = heir.map(|standby| standby.node.as_str());
 
     let mut pods = pods_of(snap, volume);
     pods.retain(|pod| {
@@ -89,8 +91,15 @@ pub fn strays(snap: &Snapshot, volume: &ReplicatedVolume) -> Vec<ObjectView<Pod>
     pods
 }
 
+/// Whether the pod's selectors and its other volumes allow the node. Its taints may be passing.
+pub fn is_allowed_on(snap: &Snapshot, pod: &ObjectView<Pod>, node: &ObjectView<Node>) -> bool {
+    let claims = pod.spec.volumes.iter().filter_map(|it| it.claim_name(pod.name()));
+    let volumes = claims.filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.namespace(), &name)?.volume(snap));
+    volumes.filter(|volume| name_of(volume).is_none()).all(|volume| is_reachable(&volume, node)) && selects(pod, node)
+}
+
 /// The PersistentVolume that has the volume's files now.
-fn holder(snap: &Snapshot, volume: &ReplicatedVolume) -> Option<Volume> {
+pub fn holder(snap: &Snapshot, volume: &ReplicatedVolume) -> Option<Volume> {
     snap.find::<PersistentVolume>("", &volume.spec.volume_name)
         .filter(|it| name_of(it).as_deref() == Some(volume.name()))
 }
@@ -116,11 +125,11 @@ fn is_relocated(snap: &Snapshot, volume: &ReplicatedVolume) -> bool {
     places.any(|place| name_in(place.path.as_ref()) == Some(volume.name()))
 }
 
-/// The pods on nodes that have the volume or wait for it.
+/// The pods that have the volume or wait for it.
 fn pods_of(snap: &Snapshot, volume: &ReplicatedVolume) -> Vec<ObjectView<Pod>> {
     let claim = holder(snap, volume).and_then(|holder| holder.spec.claim_ref.clone());
     let pods = claim.into_iter().flat_map(|claim| snap.pods_with_claim(&claim.namespace, &claim.name));
-    pods.filter(|pod| pod.is_scheduled() && !pod.is_terminal()).collect()
+    pods.filter(|pod| !pod.is_terminal()).collect()
 }
 
 fn advised(snap: &Snapshot, volume: &ReplicatedVolume) -> Status {
@@ -156,16 +165,28 @@ fn advised(snap: &Snapshot, volume: &ReplicatedVolume) -> Status {
 }
 
 /// A node with a pod of the volume counts only when it is fenced, because the pod has other effects than its writes.
-/// A pod that cannot go to the standby is not fenced, and a takeover would only end it.
+/// A pod that cannot go to the standby is not fenced, and a takeover would only end it. So such a pod keeps the volume
+/// until it has a successor that can go there.
 fn is_gone(snap: &Snapshot, name: &str, status: &Status, pods: &[ObjectView<Pod>]) -> bool {
     let Some(node) = snap.find::<Node>("", name) else { return true };
-    let is_fenced = Lease::of(node.object()).is_some_and(|lease| lease.state == State::Fenced);
-    let is_down = is_silent(&node) || !node.is_ready();
+    // A takeover would drop what stopped pods have left in the page cache, which the owner is about to write and hand over.
+    let is_shutting_down =
+        node.condition("Ready").is_some_and(|it| it.status == "False" && it.message.contains(SHUTTING_DOWN));
+    let is_handing_over = is_shutting_down && name == status.owner_node;
+    let is_down = is_silent(&node) || !(node.is_ready() || is_handing_over);
+    let (own, others): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| pod.spec.node_name == name);
 
     let standby = snap.find::<Node>("", &status.standby_node).filter(|_| name == status.owner_node);
-    let may_follow = |pod: &ObjectView<Pod>| standby.as_ref().is_none_or(|standby| is_allowed_on(snap, pod, standby));
-    let mut own = pods.iter().filter(|pod| pod.spec.node_name == name).peekable();
-    node.is_out_of_service() || (is_down && (own.peek().is_none() || (is_fenced && own.any(may_follow))))
+    let may_follow = |pod: &&ObjectView<Pod>| standby.as_ref().is_none_or(|standby| is_allowed_on(snap, pod, standby));
+    let has_successor = standby.is_some() && others.iter().any(|pod| !pod.is_deleting() && may_follow(pod));
+
+    let are_pods_over = match Lease::of(node.object()).map(|lease| lease.state) {
+        Some(State::Fenced) => has_successor || own.iter().any(may_follow),
+        // No fence will come for an idle lease. The pods of a machine that answers go on while its skiff is stopped.
+        Some(State::Idle) => has_successor && is_silent(&node),
+        Some(State::Held | State::Revoked) | None => false,
+    };
+    node.is_out_of_service() || (is_down && (own.is_empty() || are_pods_over))
 }
 
 fn is_heir(snap: &Snapshot, volume: &ReplicatedVolume, standby: &Replica, pods: &[ObjectView<Pod>]) -> bool {

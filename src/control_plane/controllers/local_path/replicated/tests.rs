@@ -124,9 +124,31 @@ fn an_owner_with_a_pod_is_gone_only_when_it_is_fenced() {
 }
 
 #[test]
+fn an_owner_that_shuts_down_is_not_gone_until_it_stops_reporting() {
+    let is_gone =
+        |marks| Cluster::in_stage(Stage::Paired).with_node(0, marks, Some(State::Idle)).advice(Seat::Owner).is_gone;
+    assert!(!is_gone(
+        r#"status.conditions=[{"type":"Ready","status":"False","message":"node\u0020is\u0020shutting\u0020down"}]"#
+    ));
+    assert!(is_gone(r#"status.conditions=[{"type":"Ready","status":"Unknown"}]"#));
+}
+
+#[test]
 fn an_owner_keeps_the_volume_for_a_pod_that_cannot_follow_it() {
     let pinned = Cluster::in_stage(Stage::Paired).with_pod_on(r#"a spec.nodeSelector={"disk":"fast"}"#);
     assert!(!pinned.with_node(0, "labels=disk:fast", Some(State::Fenced)).advice(Seat::Owner).is_gone);
+}
+
+#[test]
+fn a_dead_owner_loses_the_volume_when_such_a_pod_has_a_successor_that_can_follow() {
+    let is_gone = |successor: &str, lease| {
+        let mut cluster = Cluster::in_stage(Stage::Paired).with_pod_on(r#"a spec.nodeSelector={"disk":"fast"}"#);
+        cluster.lines.push(format!("{} {successor}", POD.replace("db-0", "db-1")));
+        cluster.with_node(0, "labels=disk:fast", Some(lease)).advice(Seat::Owner).is_gone
+    };
+    assert!(is_gone("", State::Fenced));
+    assert!(!is_gone(r#"spec.nodeSelector={"disk":"fast"}"#, State::Fenced));
+    assert!(!is_gone("", State::Revoked) && !is_gone("", State::Idle));
 }
 
 #[test]
