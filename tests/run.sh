@@ -326,7 +326,7 @@ long)
   one "${tied[@]}" env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed $first_seed --rounds 30 --backups
   one "${tied[@]}" tests/cluster/soak/churn.py --cycles 2000
   machines
-  one tests/machine/replicated/short.sh "$SKIFF_BINARY"
+  for trial in short cases; do one tests/machine/replicated/$trial.sh "$SKIFF_BINARY"; done
   tutorials ;;
 tutorials)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"

@@ -26,7 +26,7 @@ fi
 WAIT_SECS=${PATIENCE_SECS:-600} CLASS=${CLASS:-replicated}
 export SKIFF_VM_WATCHDOG=1 SKIFF_VM_CPUS=1 SKIFF_VM_LEAN=1 SKIFF_VM_SECOND_DISK=2G
 
-LIBRARIES=("$HERE"/{cluster,volumes,writers,faults}.bash)
+LIBRARIES=("$HERE"/{cluster,volumes,writers,faults,cases}.bash)
 for library in "${LIBRARIES[@]}"; do
   # shellcheck source=/dev/null
   . "$library"
