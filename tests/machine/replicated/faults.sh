@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# faults.sh BINARY SEED COUNT - PostgreSQL and SQLite write to replicated volumes through COUNT faults, of which up to four overlap.
+# faults.sh BINARY SEED COUNT - PostgreSQL and SQLite write to replicated volumes through COUNT faults, of which up to six overlap.
 #
 # No acknowledged row may be lost, no two instances may write at once, and the databases and both copies must be sound at the end.
 # After LIMIT_SECS or a signal, the trial ends its round and gives its verdict. MACHINES is the number of agents (2).
@@ -34,7 +34,7 @@ plan_round() {
   RANDOM=$((seed * 1009 + rounds))
   draw claim "${CLAIMS[@]}"
   draw hold "${HOLDS[@]}"
-  draw size 1 2 3 3 4 4
+  draw size 1 3 4 5 5 6 6 6
   heavy=$((RANDOM % 4 == 0)) resync=$((RANDOM % 8 == 0)) plan=()
   for ((index = 0; index < size; index++)); do
     if [ ${#only[@]} != 0 ]; then
