@@ -4,7 +4,7 @@
 #   tests/run.sh                   unit tests, API tests, the data and flags of earlier releases, and clusters with containers
 #   tests/run.sh full              that, and then `extra`
 #   tests/run.sh extra             lint, long simulations, more clusters, releases, the dashboard, training, a check of each group,
-#                                  an upgrade from the previous release, which it builds, and a short soak
+#                                  an upgrade from the previous release, which it builds, DRBD on an emulated machine, and a short soak
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
 #   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
 #   tests/run.sh shim              skiff's shim: its unit tests, and a scenario with containers
@@ -227,6 +227,13 @@ tutorials() {
   for page in "$@"; do one tests/machine/tutorials/run.sh "docs/tutorials/$(basename "$page" .md).md"; done
 }
 
+# The product itself needs an optimized binary on an emulated machine, so this runs only its commands and its protocol there.
+real_drbd() {
+  has_time_for "the scenario with DRBD" 15 || return 0
+  must env SKIFF_VM_SYSTEM=debian tools/vm.sh prepare
+  count "${tied[@]}" tests/machine/systems/drbd.sh 1 442
+}
+
 # It runs alone, since a machine that stalls for seconds is a fault that the test does not know of.
 short_soak() {
   has_time_for "the soak" 7 || return 0
@@ -285,6 +292,7 @@ all | full | extra)
   [ "${1:-}" = extra ] || stage tests suite default
   if [ "${1:-all}" != all ]; then
     stage lint lint
+    stage DRBD real_drbd
     stage "extra tests" extra_tests
     stage soak short_soak
     chosen_checks

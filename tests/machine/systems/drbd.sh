@@ -11,6 +11,6 @@ export SKIFF_VM_LEAN=1 SKIFF_VM_CPUS=1
 program=$(cd "$SOURCES" && cargo test --locked --workspace --test real --no-run --message-format json |
   jq -r 'select(.target.name == "real").executable')
 start 1 debian
-vm 1 unpack drbd-utils dmsetup
+on 1 'command -v drbdsetup && command -v dmsetup' >/dev/null || vm 1 unpack drbd-utils dmsetup
 vm 1 put "$program" /root/real
 step on 1 "/root/real $* || { dmesg | tail -n 60; false; }"
