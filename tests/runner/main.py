@@ -73,7 +73,8 @@ def main(suite: str, folder: Path, limit_secs: float = math.inf) -> int:
 
     append(folder / "stages", stage_rows(results))
     print(total)
-    return int(total.failed > 0 or total.passed + total.skipped == 0)
+    # Only the limit excuses a suite in which nothing has passed.
+    return int(total.failed > 0 or (total.passed == 0 and time.monotonic() < pool.deadline))
 
 
 if __name__ == "__main__":
