@@ -2,7 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff_object::codec::json;
+use skiff_object::codec::{indent, json, protobuf};
+use skiff_object::pick;
 use skiff_object::schema::{builtin, decode, decode_untyped};
 
 const KINDS: &[(&str, &str)] = &[
@@ -22,13 +23,20 @@ fuzz_target!(|input: &[u8]| {
         let written = json::to_json(&decoded.tree, None);
         let again = decode_untyped(&written).expect("round trip");
         assert_eq!(json::to_json(&again.tree, None), written);
-        json::indent(&written);
+        let indented = decode_untyped(&indent::indent(&written)).expect("indented JSON");
+        assert_eq!(indented.tree, again.tree);
+        assert_eq!(pick::pick(&written, "spec").as_ref(), again.tree.get("spec"));
     }
     let (version, kind) = KINDS[usize::from(*first) % KINDS.len()];
     let schema = builtin().kind(version, kind).expect("a built-in kind");
     if let Ok(decoded) = decode(text, schema) {
         let written = json::encode(&decoded.tree, Some(schema));
         assert!(written.revision_at <= written.bytes.len());
-        decode(&written.bytes, schema).expect("round trip");
+        let stored = decode(&written.bytes, schema).expect("round trip");
+        let json = json::to_json(&stored.tree, Some(schema));
+        assert_eq!(protobuf::transcode(&json, schema), protobuf::encode(&stored.tree, schema));
     }
+    // The cursor gets only valid JSON, but a damaged store must not make it panic.
+    pick::pick(text, "spec.nodeName");
+    indent::indent(text);
 });

@@ -16,5 +16,7 @@ fuzz_target!(|text: &str| {
     }
     let _ = negotiate::accept(accept.unwrap_or_default(), false);
     let tree = json!({"spec": {"list": [{"name": "a"}], "x.y": 1}});
-    jsonpath::first(path.unwrap_or_default(), &tree);
+    if let Ok(path) = jsonpath::Path::parse(path.unwrap_or_default()) {
+        path.first(&tree);
+    }
 });

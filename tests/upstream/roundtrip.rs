@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use skiff_object::Tree;
+use skiff_object::codec::indent::indent;
 use skiff_object::codec::protobuf;
 use skiff_object::codec::protobuf::Envelope;
 use skiff_object::codec::{json, yaml};
@@ -89,7 +90,7 @@ fn reference_objects_round_trip_as_json() {
     check(|case, types| {
         let (text, schema) = (case.read("json"), case.schema(types));
         match decoded(case, &text, schema) {
-            Ok(tree) => compare(case, "json", &json::indent(&json::to_json(&tree, Some(schema))), &text),
+            Ok(tree) => compare(case, "json", &indent(&json::to_json(&tree, Some(schema))), &text),
             Err(error) => Some(error),
         }
     });
@@ -121,10 +122,11 @@ fn reference_objects_round_trip_as_protobuf() {
         };
         fill(&mut read, schema);
         if read != wanted {
-            let lines = |tree: &Tree| json::indent(&json::to_json(tree, Some(schema)));
+            let lines = |tree: &Tree| indent(&json::to_json(tree, Some(schema)));
             return compare(case, "from protobuf", &lines(&read), &lines(&wanted));
         }
-        let written = protobuf::encode(&wanted, schema);
+        let written = protobuf::transcode(&json::to_json(&wanted, Some(schema)), schema);
+        assert_eq!(written, protobuf::encode(&wanted, schema), "{}: the order of the fields matters", case.name);
         let differs = written.iter().zip(&bytes).position(|(got, want)| got != want);
         (written != bytes).then(|| format!("{} protobuf: differs at {differs:?}", case.name))
     });

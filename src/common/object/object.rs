@@ -4,6 +4,8 @@
 //! is cached while it is read often (see [`super::views`]).
 
 use std::fmt;
+use std::num::NonZeroU8;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -13,7 +15,7 @@ use super::key::{Key, Revision};
 use super::kind::POD;
 use super::meta::Meta;
 use super::node_sync::Synced;
-use super::pick::locate_text;
+use super::pick;
 use super::tree::Tree;
 use super::view::Pod;
 use super::views::CachedView;
@@ -26,6 +28,8 @@ pub struct Object {
     revision: Revision,
     /// The offset of the digits of `revision` in `bytes`, or zero if unknown.
     revision_at: u32,
+    /// The last result of [`Object::encoded_len`], above a byte with its form. Zero if there is none.
+    encoded_len: AtomicU32,
     content: Content,
     node_name: OnceLock<Box<str>>,
     is_plain_pod: OnceLock<bool>,
@@ -63,6 +67,7 @@ impl Object {
             key,
             revision,
             revision_at,
+            encoded_len: AtomicU32::new(0),
             content,
             node_name: OnceLock::new(),
             is_plain_pod: OnceLock::new(),
@@ -128,6 +133,21 @@ impl Object {
         self.content.len()
     }
 
+    /// The length of the object in the encoding that the caller knows as `form`. `measure` is called unless that form was
+    /// also the last one.
+    pub fn encoded_len(&self, form: NonZeroU8, measure: impl FnOnce() -> usize) -> usize {
+        let known = self.encoded_len.load(Ordering::Relaxed);
+        if known as u8 == form.get() {
+            return (known >> u8::BITS) as usize;
+        }
+
+        let len = measure();
+        if let Ok(packed) = u32::try_from((len as u64) << u8::BITS | u64::from(form.get())) {
+            self.encoded_len.store(packed, Ordering::Relaxed);
+        }
+        len
+    }
+
     /// The object's metadata. Empty if the bytes have none, which only corruption can cause.
     pub fn meta(&self) -> &Meta {
         self.meta.get_or_init(|| Box::new(Meta::from_json(&self.bytes()).unwrap_or_default()))
@@ -137,9 +157,9 @@ impl Object {
     pub fn node_name(&self) -> Option<&str> {
         let name = self.node_name.get_or_init(|| {
             let bytes = self.bytes();
-            let at = locate_text(&bytes, &["spec", "nodeName"]).unwrap_or(bytes.len());
-            let name = bytes[at..].split(|byte| *byte == b'"').next().unwrap_or_default();
-            String::from_utf8_lossy(name).into()
+            // A search is ten times as fast as following the path, and rules out most pods that wait for a node.
+            let found = memchr::memmem::find(&bytes, b"nodeName").and_then(|_| pick::text(&bytes, "spec.nodeName"));
+            found.unwrap_or_default().into()
         });
         (!name.is_empty()).then_some(name)
     }

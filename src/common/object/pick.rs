@@ -1,125 +1,111 @@
 //! Extracts parts of JSON text without deserializing the rest.
 //!
-//! Selectors read one field of every object and watch event, so most of each object is only skipped.
+//! Selectors read one field of every object and watch event, so most of each object is only skipped. The JSON must be
+//! valid, as that of a stored object is.
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::tree::{Map, Tree};
+use super::codec::Cursor;
+use super::tree::{Map, Name, Tree};
 
-/// The value at the dotted `path`, or `None` if it is missing or the JSON is invalid.
+/// The value at the dotted `path`, or `None` if it is missing.
 pub fn pick(json: &[u8], path: &str) -> Option<Tree> {
-    let steps: Vec<&str> = path.split('.').collect();
-    Walk(&steps).deserialize(&mut serde_json::Deserializer::from_slice(json)).ok().flatten()
+    serde_json::from_slice(raw(json, path)?).ok()
 }
 
-/// The remaining path.
-struct Walk<'p>(&'p [&'p str]);
+/// The JSON of the value at the dotted `path`.
+pub fn raw<'a>(json: &'a [u8], path: &str) -> Option<&'a [u8]> {
+    from(json, path).map(first_value)
+}
 
-impl<'de> DeserializeSeed<'de> for Walk<'_> {
-    type Value = Option<Tree>;
+/// The value with which `json` begins.
+pub fn first_value(json: &[u8]) -> &[u8] {
+    Cursor::new(json).value()
+}
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
-        match self.0 {
-            [] => <Tree as serde::Deserialize>::deserialize(deserializer).map(Some),
-            _ => deserializer.deserialize_any(self),
+/// The string at the dotted `path`, unless it has escapes.
+pub fn text<'a>(json: &'a [u8], path: &str) -> Option<&'a str> {
+    serde_json::from_slice(raw(json, path)?).ok()
+}
+
+/// The text from the value at the dotted `path` to the end. The JSON is read only up to that value.
+pub fn from<'a>(json: &'a [u8], path: &str) -> Option<&'a [u8]> {
+    let mut cursor = Cursor::new(json);
+    for step in path.split('.') {
+        cursor.enter(b'{').then_some(())?;
+        while *cursor.key()? != *step.as_bytes() {
+            cursor.value();
         }
     }
+    Some(cursor.rest())
 }
 
-/// A path cannot continue through a value that is not a map.
-macro_rules! dead_ends {
-    ($($name:ident($($of:ty)?),)*) => {$(
-        fn $name<E>(self $(, _: $of)?) -> Result<Self::Value, E> {
-            Ok(None)
-        }
-    )*};
+/// The parts of a value that a reader needs. Paths pass through maps and list elements.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Fields {
+    Whole,
+    /// The members of a list or a map, each as `null`.
+    Members,
+    Only(Vec<(Name, Fields)>),
 }
 
-impl<'de> Visitor<'de> for Walk<'_> {
-    type Value = Option<Tree>;
+impl Fields {
+    pub const NONE: Self = Self::Only(Vec::new());
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
-        while let Some(key) = map.next_key::<std::borrow::Cow<'_, str>>()? {
-            if self.0.first() == Some(&&*key) {
-                found = map.next_value_seed(Walk(&self.0[1..]))?;
-            } else {
-                map.next_value::<IgnoredAny>()?;
+    /// Adds the parts `wanted` of the value at `path`.
+    pub fn add(&mut self, mut path: impl Iterator<Item = impl Into<Name>>, wanted: Self) {
+        match (path.next(), &mut *self) {
+            (Some(step), Self::Only(children)) => {
+                let name = step.into();
+                let at = children.iter().position(|(known, _)| *known == name).unwrap_or_else(|| {
+                    children.push((name, Self::NONE));
+                    children.len() - 1
+                });
+                children[at].1.add(path, wanted);
             }
+            (None, known) if *known == Self::NONE || *known == wanted => *known = wanted,
+            (_, known) => *known = Self::Whole,
         }
-        Ok(found)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
-        while items.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(None)
+    /// Parses these parts of an object.
+    pub fn parse(&self, json: &[u8]) -> Tree {
+        self.read(&mut Cursor::new(json), true)
     }
 
-    dead_ends! {
-        visit_bool(bool),
-        visit_i64(i64),
-        visit_u64(u64),
-        visit_f64(f64),
-        visit_str(&str),
-        visit_unit(),
-    }
-}
-
-/// The offset of the string at `path`, after its quote. `None` if it is missing or has escapes.
-///
-/// The JSON is read only up to that string.
-pub(crate) fn locate_text(json: &[u8], path: &[&str]) -> Option<usize> {
-    // A search is ten times as fast as the parser.
-    let text = std::str::from_utf8(json).ok()?;
-    if !text.contains(path.last()?) {
-        return None;
-    }
-
-    let mut found = None;
-    let _aborted = serde_json::Deserializer::from_str(text).deserialize_map(Locate { path, found: &mut found });
-    Some(found?.as_ptr().addr() - text.as_ptr().addr())
-}
-
-/// Stores the string at the remaining path, and then aborts.
-struct Locate<'p, 'de> {
-    path: &'p [&'p str],
-    found: &'p mut Option<&'de str>,
-}
-
-impl<'de> DeserializeSeed<'de> for Locate<'_, 'de> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        if self.path.is_empty() {
-            *self.found = Some(serde::Deserialize::deserialize(deserializer)?);
-            return Ok(());
-        }
-        deserializer.deserialize_map(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Locate<'_, 'de> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a map")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some(key) = map.next_key::<&str>()? {
-            if self.path.first() == Some(&key) {
-                map.next_value_seed(Locate { path: &self.path[1..], found: self.found })?;
-                return Err(serde::de::Error::custom("the rest is not wanted"));
+    /// Nothing follows the root, so its reading ends with the last wanted field.
+    fn read(&self, json: &mut Cursor<'_>, is_root: bool) -> Tree {
+        match (self, json.peek()) {
+            (Self::Only(children), b'{') if json.enter(b'{') => {
+                let mut map = Map::with_capacity(children.len());
+                while !(is_root && map.len() == children.len())
+                    && let Some(key) = json.key()
+                {
+                    match children.iter().find(|(name, _)| name.as_bytes() == &*key) {
+                        Some((name, child)) => drop(map.insert(name.clone(), child.read(json, false))),
+                        None => _ = json.value(),
+                    }
+                }
+                Tree::Object(map)
             }
-            map.next_value::<IgnoredAny>()?;
+            (Self::Only(_), b'[') if json.enter(b'[') => {
+                std::iter::from_fn(|| json.has_next().then(|| self.read(json, false))).collect()
+            }
+            (Self::Members, b'{') if json.enter(b'{') => {
+                let mut map = Map::new();
+                while let Some(key) = json.key() {
+                    map.insert(String::from_utf8_lossy(&key).into_owned().into(), Tree::Null);
+                    json.value();
+                }
+                Tree::Object(map)
+            }
+            (Self::Members, b'[') if json.enter(b'[') => {
+                std::iter::from_fn(|| json.has_next().then(|| json.value())).map(|_| Tree::Null).collect()
+            }
+            _ => serde_json::from_slice(json.value()).unwrap_or_default(),
         }
-        Ok(())
     }
 }
 
@@ -211,12 +197,27 @@ mod tests {
 
     #[test]
     fn a_string_is_located_by_its_whole_path() {
-        let rest = |json: &'static str| locate_text(json.as_bytes(), &["spec", "nodeName"]).map(|at| &json[at..]);
+        let node = |json: &'static str| text(json.as_bytes(), "spec.nodeName");
         let decoys = r#"{"metadata":{"nodeName":"a"},"spec":{"nodeSelector":{"nodeName":"b"},"nodeName":"c"}}"#;
-        assert_eq!(rest(decoys), Some(r#"c"}}"#));
-        assert_eq!(rest(r#"{"spec":{"nodeSelector":{"nodeName":"b"}}}"#), None);
-        assert_eq!(rest(r#"{"spec":{"nodeName":"a\"b"}}"#), None);
-        assert_eq!(rest(r#"{"spec":{"nodeName":1}}"#), None);
+        assert_eq!(node(decoys), Some("c"));
+        assert_eq!(node(r#"{"spec":{"nodeSelector":{"nodeName":"b"}},"nodeName":"c"}"#), None);
+        assert_eq!(node(r#"{"spec":{"nodeName":"a\"b"}}"#), None);
+        assert_eq!(node(r#"{"spec":{"nodeName":1}}"#), None);
+    }
+
+    #[test]
+    fn only_the_wanted_fields_are_parsed() {
+        let json = br#"{"a":[{"b":1,"c":2},null],"d":{"e":"x","f":[1]},"g":[1,[2]],"h":{"i":1,"j":2},"k":3}"#;
+        let mut fields = Fields::NONE;
+        for path in ["a.b", "h.i", "missing"] {
+            fields.add(path.split('.'), Fields::Whole);
+        }
+        for path in ["d", "g", "h"] {
+            fields.add(path.split('.'), Fields::Members);
+        }
+        let expected =
+            json!({"a": [{"b": 1}, null], "d": {"e": null, "f": null}, "g": [null, null], "h": {"i": 1, "j": 2}});
+        assert_eq!(fields.parse(json), expected);
     }
 
     #[test]

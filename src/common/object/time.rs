@@ -39,6 +39,12 @@ impl Timestamp {
         text.parse().ok().map(Self)
     }
 
+    /// The seconds since 1970, rounded down, and the nanoseconds after them.
+    pub(crate) fn secs_and_nanos(self) -> (i64, i64) {
+        let nanos = i64::from(self.0.subsec_nanosecond());
+        (self.0.as_second() + nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000))
+    }
+
     /// How long after `earlier` this is; zero if it is before.
     pub fn since(self, earlier: Self) -> Duration {
         let nanos = (self.as_nanos() - earlier.as_nanos()).max(0);

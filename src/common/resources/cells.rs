@@ -10,6 +10,24 @@ pub const CONTAINERS: Column = Column::with("Containers", |o| container_list(o, 
 pub const IMAGES: Column = Column::with("Images", |o| container_list(o, TEMPLATE, "image")).wide();
 pub const SELECTOR: Column = Column::with("Selector", |o| selector(o.at("spec.selector")).into()).wide();
 
+/// What the computed cells of workloads read.
+pub const WORKLOAD_FIELDS: &[&str] = &[
+    "metadata.deletionTimestamp",
+    "spec.completions",
+    "spec.parallelism",
+    "spec.replicas",
+    "spec.selector",
+    "spec.template.spec.containers.image",
+    "spec.template.spec.containers.name",
+    "spec.template.spec.nodeSelector",
+    "status.completionTime",
+    "status.conditions.status",
+    "status.conditions.type",
+    "status.readyReplicas",
+    "status.startTime",
+    "status.succeeded",
+];
+
 const TEMPLATE: &str = "spec.template.spec.containers";
 
 /// One field of every container at `path`, comma separated.

@@ -325,9 +325,15 @@ pub trait Rules: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The sort key of the object's row in a list Table; lower numbers come first.
-    fn row_order(&self, _object: &Tree) -> i64 {
-        0
+    /// The dotted paths of all that computed cells and [`Rules::row_conditions`] read, if that is a small part of an
+    /// object. A path that ends with `.*` needs only the number of members.
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        None
+    }
+
+    /// The path of the number by which the rows of a list Table are sorted.
+    fn row_order(&self) -> Option<&'static str> {
+        None
     }
 
     /// Turns a stored tree into another served version, or one of that into the storage version.

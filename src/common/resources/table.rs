@@ -4,19 +4,22 @@
 //! description or the field with the same description, separated by tabs.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use skiff_base::text::abbreviate;
+use skiff_object::jsonpath::Path;
+use skiff_object::pick::{self, Fields};
 use skiff_object::time::{Timestamp, human_duration};
-use skiff_object::tree::{Tree, TreePath, json};
+use skiff_object::tree::{Map, Tree, TreePath, json};
 
 use super::cells;
 use super::column::{Cell, Column, Columns, CustomColumn};
 use super::resource::Resource;
-use skiff_object::jsonpath;
 
 /// Maximum length of a custom cell, whose path may select the whole object. A condition's message fits.
 const CELL_BYTES_MAX: usize = 32 * 1024;
+/// Below this depth, the value that a custom path leads through is parsed whole.
+const FIELD_DEPTH_MAX: usize = 8;
 /// The resource name of columns that all resources share.
 const ANY: &str = "*";
 
@@ -97,22 +100,93 @@ fn custom_definition(column: &CustomColumn) -> Tree {
     })
 }
 
-/// A row: `cells`, `conditions` if there are any, and `object`.
-///
-/// `tree` is the object in the version that [`Columns`] describes.
-pub fn row(resource: &Resource, columns: &Columns, tree: &Tree, object: Tree, now: Timestamp) -> Tree {
-    let cells: Vec<Tree> = match columns {
-        Columns::Fixed(columns) => columns.iter().map(|column| cell(column, tree, now)).collect(),
-        Columns::Custom(columns) => std::iter::once(tree.text("metadata.name").into())
-            .chain(columns.iter().map(|column| custom_cell(column, tree, now)))
-            .collect(),
-    };
-    let mut row = json!({ "cells": cells, "object": object });
-    let conditions = resource.rules.row_conditions(tree);
-    if !conditions.is_empty() {
-        row["conditions"] = conditions.into();
+/// Makes the rows of a Table, and parses only those fields of each object that its cells show.
+pub struct Rows {
+    resource: Arc<Resource>,
+    cells: Cells,
+    fields: Fields,
+}
+
+enum Cells {
+    Fixed(&'static [Column]),
+    /// The type and the path of each column after the name. An invalid path finds nothing.
+    Custom(Vec<(String, Option<Path>)>),
+}
+
+impl Rows {
+    pub fn new(resource: Arc<Resource>, columns: &Columns) -> Self {
+        let mut fields = Fields::NONE;
+        let cells = match columns {
+            Columns::Fixed(columns) => {
+                let computed = resource.rules.row_fields();
+                computed.into_iter().flatten().for_each(|path| add_path(&mut fields, path));
+                columns.iter().for_each(|column| add_cell(&mut fields, column.cell, computed.is_some()));
+                Cells::Fixed(columns)
+            }
+            Columns::Custom(columns) => {
+                let parse = |column: &CustomColumn| (column.kind.clone(), Path::parse(&column.json_path).ok());
+                let cells: Vec<_> = columns.iter().map(parse).collect();
+                add_path(&mut fields, "metadata.name");
+                for path in cells.iter().filter_map(|(_, path)| path.as_ref()) {
+                    fields.add(path.leading_fields().take(FIELD_DEPTH_MAX), Fields::Whole);
+                }
+                Cells::Custom(cells)
+            }
+        };
+        Self { resource, cells, fields }
     }
-    row
+
+    /// The members `cells` and, if there are any, `conditions` of a row.
+    ///
+    /// `json` is the object in the version that [`Columns`] describes.
+    pub fn row(&self, json: &[u8], now: Timestamp) -> Tree {
+        let tree = match self.fields {
+            // No built-in column shows the managed fields, which are half of a small object.
+            Fields::Whole if !self.resource.is_custom => {
+                pick::without(json, &[&["metadata", "managedFields"]]).unwrap_or_default()
+            }
+            _ => self.fields.parse(json),
+        };
+        let row = self.row_of(&tree, now);
+        debug_assert_eq!(row, self.row_of(&Fields::Whole.parse(json), now), "row_fields of {}", self.resource.name);
+        row
+    }
+
+    fn row_of(&self, tree: &Tree, now: Timestamp) -> Tree {
+        let cells: Tree = match &self.cells {
+            Cells::Fixed(columns) => columns.iter().map(|column| cell(column, tree, now)).collect(),
+            Cells::Custom(columns) => {
+                let cell = |(kind, path): &(String, Option<Path>)| custom_cell(kind, path.as_ref()?.first(tree)?, now);
+                let cells = columns.iter().map(|column| cell(column).unwrap_or_default());
+                std::iter::once(tree.text("metadata.name").into()).chain(cells).collect()
+            }
+        };
+
+        let mut row = Map::new();
+        row.insert("cells".into(), cells);
+        let conditions = self.resource.rules.row_conditions(tree);
+        if !conditions.is_empty() {
+            row.insert("conditions".into(), conditions.into());
+        }
+        Tree::Object(row)
+    }
+}
+
+fn add_path(fields: &mut Fields, path: &'static str) {
+    match path.strip_suffix(".*") {
+        Some(path) => fields.add(path.split('.'), Fields::Members),
+        None => fields.add(path.split('.'), Fields::Whole),
+    }
+}
+
+/// `are_listed` says that the resource lists what its computed cells read.
+fn add_cell(fields: &mut Fields, cell: Cell, are_listed: bool) {
+    match cell {
+        Cell::Path(path) | Cell::PathOr(path, _) | Cell::Number(path) | Cell::Age(path) => add_path(fields, path),
+        Cell::Count(path) => fields.add(path.split('.'), Fields::Members),
+        Cell::With(_) | Cell::WithNow(_) if are_listed => (),
+        Cell::With(_) | Cell::WithNow(_) => *fields = Fields::Whole,
+    }
 }
 
 fn cell(column: &Column, object: &Tree, now: Timestamp) -> Tree {
@@ -144,10 +218,9 @@ fn count(value: &Tree) -> usize {
     }
 }
 
-fn custom_cell(column: &CustomColumn, object: &Tree, now: Timestamp) -> Tree {
-    let Some(value) = jsonpath::first(&column.json_path, object) else { return Tree::Null };
-    let found = match column.kind.as_str() {
-        "string" => shown(&value).as_str().map(|text| abbreviate(text, CELL_BYTES_MAX).into_owned().into()),
+fn custom_cell(kind: &str, value: &Tree, now: Timestamp) -> Option<Tree> {
+    match kind {
+        "string" => shown(value).as_str().map(|text| abbreviate(text, CELL_BYTES_MAX).into_owned().into()),
         "integer" => value.as_i64().or_else(|| value.as_f64().map(|n| n as i64)).map(Tree::from),
         "number" => value.as_f64().map(Tree::from),
         "boolean" => value.as_bool().map(Tree::from),
@@ -156,8 +229,7 @@ fn custom_cell(column: &CustomColumn, object: &Tree, now: Timestamp) -> Tree {
             None => "<invalid>".into(),
         }),
         _ => None,
-    };
-    found.unwrap_or_default()
+    }
 }
 
 #[cfg(test)]
@@ -168,7 +240,7 @@ mod tests {
     fn cells_of(group: &str, plural: &str, object: Tree) -> Vec<Tree> {
         let resource = Registry::built_in().find_any(group, plural).expect("a served resource");
         let now = Timestamp::parse("2026-01-01T01:00:00Z").unwrap();
-        let row = row(&resource, &resource.versions[0].columns, &object, Tree::Null, now);
+        let row = Rows::new(resource.clone(), &resource.versions[0].columns).row(object.to_string().as_bytes(), now);
         row.items("cells").to_vec()
     }
 

@@ -13,6 +13,7 @@ use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::tokens::TokenKey;
 use skiff_store::{State, Store};
 
+use super::recent_events::RecentEvents;
 use crate::admission::Admission;
 use crate::admission::policy::ProgramCache;
 use crate::admission::webhook::WebhookClient;
@@ -29,7 +30,7 @@ use crate::health::{Health, Page};
 use crate::layers::revocation::CredentialsInUse;
 use crate::leader_link::LeaderForwarder;
 use crate::metrics::Metrics;
-use crate::openapi::DescriptionCache;
+use crate::openapi;
 use crate::post_start_hooks::PostStartHooks;
 use crate::refusals::Refusals;
 use crate::settings::Settings;
@@ -61,8 +62,8 @@ pub struct Api {
     pub flow: Flow,
     /// The audit log, if enabled. Set once at startup.
     pub audit: OnceLock<Arc<Audit>>,
-    /// Field descriptions for OpenAPI.
-    pub descriptions: DescriptionCache,
+    pub(super) openapi: openapi::Cache,
+    pub(super) recent_events: RecentEvents,
     pub(super) costly: CostlyRequests,
     pub(super) credentials: CredentialsInUse,
     pub(super) uploads: Uploads,
@@ -122,7 +123,8 @@ impl Api {
             started: PostStartHooks::default(),
             flow: Flow::new(seats, &metrics, store.clone(), clock.clone()),
             audit: OnceLock::new(),
-            descriptions: DescriptionCache::default(),
+            openapi: openapi::Cache::default(),
+            recent_events: RecentEvents::default(),
             costly: CostlyRequests::new(clock.clone()),
             credentials: CredentialsInUse::default(),
             uploads: Uploads::default(),

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body::{Frame, SizeHint};
@@ -16,6 +16,8 @@ pub use axum::BoxError;
 pub use axum::body::Body;
 
 const CHUNK_BYTES: usize = 128 * 1024;
+/// Most bodies are smaller than a chunk.
+const FIRST_CHUNK_BYTES: usize = 4 * 1024;
 
 /// Responses of at least this size are compressed if the client accepts gzip.
 pub const GZIP_BYTES_MIN: u64 = 128 * 1024;
@@ -65,55 +67,78 @@ impl<H: Unpin> http_body::Body for GuardedBody<H> {
 /// A lazily produced sequence of byte slices.
 pub trait Parts: Send + Unpin + 'static {
     /// Appends the next part to `chunk`; false when there is none.
-    fn next(&mut self, chunk: &mut BytesMut) -> bool;
+    fn next(&mut self, chunk: &mut Vec<u8>) -> bool;
 }
 
 /// Joins parts into chunks, optionally compressed.
 pub struct Spliced<P> {
-    parts: P,
-    len: Option<u64>,
+    /// `None` after the last part.
+    parts: Option<P>,
+    /// A chunk that was made in advance.
+    first: Option<Vec<u8>>,
+    len: Option<usize>,
     gzip: Option<GzEncoder<Vec<u8>>>,
-    done: bool,
 }
 
-/// A body of `parts` with a total length of `len` bytes.
-pub fn spliced(parts: impl Parts, len: u64, gzip: bool) -> Body {
-    let gzip = gzip.then(|| GzEncoder::new(Vec::new(), Compression::new(1)));
-    let len = gzip.is_none().then_some(len);
-    Body::new(Spliced { parts, len, gzip, done: false })
+/// A body of `parts`, and whether it is compressed. `len` is their total length, if that is known.
+pub fn spliced(mut parts: impl Parts, len: Option<usize>, accepts_gzip: bool) -> (Body, bool) {
+    // Only the first chunk can tell whether the body is large.
+    let mut first = Vec::with_capacity(len.unwrap_or(FIRST_CHUNK_BYTES).min(CHUNK_BYTES));
+    let has_more = fill(&mut first, &mut parts);
+    let is_packed = accepts_gzip && first.len() as u64 >= GZIP_BYTES_MIN;
+    if !has_more && !is_packed {
+        return (full(first), false);
+    }
+
+    let (len, gzip) = if is_packed { (None, Some(encoder())) } else { (len, None) };
+    (Body::new(Spliced { parts: has_more.then_some(parts), first: Some(first), len, gzip }), is_packed)
 }
 
-/// Like [`spliced`], for an unknown length.
+/// A body of `parts` that is compressed or not, whatever its length.
 pub fn unsized_splice(parts: impl Parts, gzip: bool) -> Body {
-    let gzip = gzip.then(|| GzEncoder::new(Vec::new(), Compression::new(1)));
-    Body::new(Spliced { parts, len: None, gzip, done: false })
+    Body::new(Spliced { parts: Some(parts), first: None, len: None, gzip: gzip.then(encoder) })
+}
+
+fn encoder() -> GzEncoder<Vec<u8>> {
+    GzEncoder::new(Vec::new(), Compression::new(1))
+}
+
+/// Returns whether more parts may follow.
+fn fill(chunk: &mut Vec<u8>, parts: &mut impl Parts) -> bool {
+    while chunk.len() < CHUNK_BYTES {
+        if !parts.next(chunk) {
+            return false;
+        }
+    }
+    true
 }
 
 impl<P: Parts> Spliced<P> {
     fn chunk(&mut self) -> Result<Option<Bytes>, std::io::Error> {
-        loop {
-            if self.done {
-                return Ok(None);
-            }
-            let mut chunk = BytesMut::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
-            while chunk.len() < CHUNK_BYTES {
-                if !self.parts.next(&mut chunk) {
-                    self.done = true;
-                    break;
+        while let Some(mut chunk) = self.plain_chunk() {
+            if let Some(gzip) = &mut self.gzip {
+                gzip.write_all(&chunk)?;
+                if self.parts.is_none() {
+                    gzip.try_finish()?;
                 }
+                chunk = std::mem::take(gzip.get_mut());
             }
-            let Some(gzip) = &mut self.gzip else {
-                return Ok((!chunk.is_empty()).then(|| chunk.freeze()));
-            };
-            gzip.write_all(&chunk)?;
-            if self.done {
-                gzip.try_finish()?;
-            }
-            let packed = std::mem::take(gzip.get_mut());
-            if !packed.is_empty() {
-                return Ok(Some(packed.into()));
+            if !chunk.is_empty() {
+                return Ok(Some(chunk.into()));
             }
         }
+        Ok(None)
+    }
+
+    fn plain_chunk(&mut self) -> Option<Vec<u8>> {
+        self.first.take().or_else(|| {
+            let parts = self.parts.as_mut()?;
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
+            if !fill(&mut chunk, parts) {
+                self.parts = None;
+            }
+            Some(chunk)
+        })
     }
 }
 
@@ -128,7 +153,7 @@ impl<P: Parts> http_body::Body for Spliced<P> {
 
     fn size_hint(&self) -> SizeHint {
         match self.len {
-            Some(len) if !self.done => SizeHint::with_exact(len),
+            Some(len) if self.first.is_some() => SizeHint::with_exact(len as u64),
             _ => SizeHint::default(),
         }
     }
@@ -137,24 +162,9 @@ impl<P: Parts> http_body::Body for Spliced<P> {
 /// A body whose parts come from an iterator.
 pub struct Generated<I>(pub I);
 
-impl<I: Iterator<Item = Vec<u8>> + Send + Unpin + 'static> Parts for Generated<I> {
-    fn next(&mut self, chunk: &mut BytesMut) -> bool {
-        self.0.next().inspect(|part| chunk.extend_from_slice(part)).is_some()
-    }
-}
-
-/// A body with a single part.
-pub struct Whole(pub Option<Bytes>);
-
-impl Parts for Whole {
-    fn next(&mut self, chunk: &mut BytesMut) -> bool {
-        match self.0.take() {
-            Some(bytes) => {
-                chunk.extend_from_slice(&bytes);
-                true
-            }
-            None => false,
-        }
+impl<I: Iterator<Item: AsRef<[u8]>> + Send + Unpin + 'static> Parts for Generated<I> {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> bool {
+        self.0.next().inspect(|part| chunk.extend_from_slice(part.as_ref())).is_some()
     }
 }
 
@@ -167,7 +177,7 @@ mod tests {
     struct Numbers(u32);
 
     impl Parts for Numbers {
-        fn next(&mut self, chunk: &mut BytesMut) -> bool {
+        fn next(&mut self, chunk: &mut Vec<u8>) -> bool {
             self.0 += 1;
             chunk.extend_from_slice(format!("{},", self.0).as_bytes());
             self.0 < 50_000
@@ -176,8 +186,8 @@ mod tests {
 
     #[tokio::test]
     async fn chunked_bodies_are_complete_with_and_without_gzip() {
-        let plain = spliced(Numbers(0), 288_894, false).collect().await.unwrap().to_bytes();
-        let packed = spliced(Numbers(0), 288_894, true).collect().await.unwrap().to_bytes();
+        let plain = spliced(Numbers(0), Some(288_894), false).0.collect().await.unwrap().to_bytes();
+        let packed = spliced(Numbers(0), None, true).0.collect().await.unwrap().to_bytes();
         let mut unpacked = Vec::new();
         flate2::read::GzDecoder::new(&*packed).read_to_end(&mut unpacked).unwrap();
         assert_eq!(plain, unpacked);

@@ -6,15 +6,20 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::answer::Answer;
 use super::audit;
 use super::authz::MASTERS;
-use super::body;
+use super::body::{self, Body};
 use super::context::RequestContext;
 use super::negotiate::{Format, Shape};
 use super::pipeline::Api;
@@ -135,8 +140,51 @@ impl Api {
         let measured = async move { api.costly.measure(&user, std::pin::pin!(work)).await };
         let answer =
             compute::poll(&self.costly.turns, party, audit::within(audit::current(), measured).boxed()).await?;
+        let answer = answer.map(|body| self.computed_in_turns(body, party));
         // The response is in memory until the client has read it.
         Ok(if place.is_some() { answer.map(|body| body::holding(body, place)) } else { answer })
+    }
+
+    /// A large list is encoded while it is sent, so each of its chunks is costly too.
+    fn computed_in_turns(self: &Arc<Self>, body: Body, party: &str) -> Body {
+        match body.size_hint().exact() {
+            Some(len) if len < body::GZIP_BYTES_MIN => body,
+            len => Body::new(InTurns { len, chunks: self.chunks_in_turns(body, party.to_owned()) }),
+        }
+    }
+
+    fn chunks_in_turns(self: &Arc<Self>, body: Body, party: String) -> Chunks {
+        let chunks = stream::unfold((self.clone(), party, body), async |(api, party, mut body)| {
+            let next = async move { (body.frame().await, body) };
+            let (chunk, body) = compute::poll(&api.costly.turns, &party, next.boxed()).await;
+            Some((chunk?, (api, party, body)))
+        });
+        chunks.fuse().boxed()
+    }
+}
+
+type Chunks = BoxStream<'static, Result<Frame<Bytes>, axum::Error>>;
+
+/// Keeps the length of a body, which a stream would lose.
+struct InTurns {
+    len: Option<u64>,
+    chunks: Chunks,
+}
+
+impl http_body::Body for InTurns {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        self.len = None;
+        self.chunks.poll_next_unpin(context)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.len.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
 
@@ -144,7 +192,7 @@ pub fn too_many(message: String) -> Status {
     Status::new(Reason::TooManyRequests, message).with_details(Details { retry_after_seconds: 1, ..Details::default() })
 }
 
-/// Only a list in compact JSON is streamed from the stored bytes.
+/// Only a list in compact JSON is copied from the stored bytes.
 fn parses_collection(verb: Verb, format: Format) -> bool {
     let is_streamed = format.encoding == Encoding::Json && !format.pretty && format.shape != Shape::Table;
     verb == Verb::DeleteCollection || (verb == Verb::List && !is_streamed)

@@ -4,8 +4,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use skiff_object::codec::indent::{Depths, indent};
 use skiff_object::codec::{json, protobuf, yaml};
 use skiff_object::gvk::join_api_version;
+use skiff_object::pick::Fields;
 use skiff_object::schema::{Schema, builtin};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Encoding, Status};
@@ -13,11 +15,6 @@ use skiff_resources::{Resource, ResourceVersion, SchemaRef};
 use skiff_store::Payload;
 
 use super::negotiate::Format;
-
-/// Indentation of more bytes than this is left out, if the values are also deeper on average than [`MEAN_DEPTH_MAX`].
-const INDENTATION_BYTES_MAX: usize = 4 << 20;
-/// Long lists of ordinary objects stay below this, and keep their indentation.
-const MEAN_DEPTH_MAX: usize = 16;
 
 /// Encodes an object of a resource.
 pub fn object(tree: &Tree, version: &ResourceVersion, format: Format) -> Bytes {
@@ -34,15 +31,21 @@ fn order_of(version: &ResourceVersion) -> Option<Schema<'_>> {
     }
 }
 
-/// Encodes a list of a resource's objects.
-pub fn list(tree: &Tree, version: &ResourceVersion, format: Format) -> Bytes {
-    if format.encoding != Encoding::Protobuf {
-        return in_encoding(tree, None, format);
+/// Encodes the canonical JSON of an object. Only protobuf needs the schema.
+pub fn from_json(json: Bytes, schema: Option<Schema<'_>>, format: Format) -> Bytes {
+    match (format.encoding, schema) {
+        (Encoding::Yaml, _) => in_yaml(&Fields::Whole.parse(&json)),
+        (Encoding::Protobuf, Some(schema)) => protobuf::transcode(&json, schema).into(),
+        _ if format.pretty => {
+            let mut indented = indent(&json);
+            indented.push(b'\n');
+            indented.into()
+        }
+        _ => json,
     }
-    in_encoding(tree, of_kind(tree, format).or_else(|| order_of(version)), format)
 }
 
-/// Encodes a Table or partial object metadata.
+/// Encodes a tree of any kind.
 pub fn plain(tree: &Tree, format: Format) -> Bytes {
     in_encoding(tree, of_kind(tree, format), format)
 }
@@ -73,43 +76,18 @@ pub fn protobuf_event(kind: &str, object: &[u8]) -> Bytes {
 }
 
 fn in_encoding(tree: &Tree, schema: Option<Schema<'_>>, format: Format) -> Bytes {
-    let mut bytes = match (format.encoding, schema) {
-        // Compact JSON is YAML too.
-        (Encoding::Yaml, _) if is_too_deep_to_indent(tree) => json::to_json(tree, schema),
-        (Encoding::Yaml, _) => return yaml::to_yaml(tree).into(),
-        (Encoding::Protobuf, Some(schema)) => return protobuf::encode(tree, schema).into(),
-        _ if format.pretty && !is_too_deep_to_indent(tree) => json::indent(&json::to_json(tree, schema)),
-        _ => json::to_json(tree, schema),
-    };
-    if format.pretty {
-        bytes.push(b'\n');
+    match (format.encoding, schema) {
+        (Encoding::Yaml, _) => in_yaml(tree),
+        (Encoding::Protobuf, Some(schema)) => protobuf::encode(tree, schema).into(),
+        _ => from_json(json::to_json(tree, schema).into(), None, format),
     }
-    bytes.into()
 }
 
-/// Whether indentation would multiply the size of a response: a deep list of digits grows a hundredfold.
-fn is_too_deep_to_indent(tree: &Tree) -> bool {
+fn in_yaml(tree: &Tree) -> Bytes {
     let mut depths = Depths::default();
     depths.add(tree, 0);
-    2 * depths.sum > INDENTATION_BYTES_MAX && depths.sum / depths.values > MEAN_DEPTH_MAX
-}
-
-#[derive(Default)]
-struct Depths {
-    values: usize,
-    sum: usize,
-}
-
-impl Depths {
-    fn add(&mut self, tree: &Tree, depth: usize) {
-        self.values += 1;
-        self.sum += depth;
-        match tree {
-            Tree::Array(items) => items.iter().for_each(|item| self.add(item, depth + 1)),
-            Tree::Object(map) => map.iter().for_each(|(_, value)| self.add(value, depth + 1)),
-            _ => (),
-        }
-    }
+    // Compact JSON is YAML too.
+    if depths.are_excessive() { json::to_json(tree, None).into() } else { yaml::to_yaml(tree).into() }
 }
 
 /// Encodes an object in the storage version for the store.
@@ -169,7 +147,7 @@ mod tests {
             |depth, len| (1..depth).fold(Tree::Array(vec![Tree::Null; len]), |inner, _| Tree::Array(vec![inner]));
         for format in [Format { pretty: true, ..Format::JSON }, Format { encoding: Encoding::Yaml, ..Format::JSON }] {
             let lines = |tree| in_encoding(&tree, None, format).iter().filter(|byte| **byte == b'\n').count();
-            assert!(lines(nested(100, 30_000)) <= 1);
+            assert!(in_encoding(&nested(100, 100_000), None, format).len() < 5 << 20);
             assert!(lines(nested(100, 100)) >= 100, "a small object is indented at any depth");
             assert!(lines(nested(10, 220_000)) >= 220_000, "and so is a large one of ordinary depth");
         }

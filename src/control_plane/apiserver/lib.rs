@@ -32,6 +32,7 @@ mod index;
 mod layers;
 pub mod leader_forwarder;
 mod leader_link;
+mod listing;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]
 pub mod loopback;
@@ -44,6 +45,7 @@ mod options;
 pub mod outgoing;
 pub mod pipeline;
 pub mod post_start_hooks;
+mod recent_events;
 pub mod refusals;
 pub mod request;
 mod resources;
@@ -69,6 +71,8 @@ pub use settings::Settings;
 
 #[cfg(test)]
 mod advisory_tests;
+#[cfg(test)]
+mod format_tests;
 #[cfg(test)]
 mod recorded_tests;
 #[cfg(any(test, feature = "testing"))]

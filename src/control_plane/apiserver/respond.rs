@@ -1,21 +1,27 @@
 //! Encodes responses in the negotiated format.
 //!
-//! Objects stored in the request's version and encoding are sent unchanged. Others are converted one at a time, as the
-//! connection needs them.
+//! Objects stored in the request's version and encoding are sent unchanged. Others are encoded from their stored JSON,
+//! one at a time, as the connection needs them. Only another version of an object is made from a tree.
 
+use std::borrow::Cow;
+use std::num::NonZeroU8;
 use std::sync::Arc;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use bytes::Bytes;
 
+use skiff_object::codec::json::to_json;
+use skiff_object::codec::protobuf::{self, Writer};
+use skiff_object::pick::{self, Fields, pick};
+use skiff_object::schema::{Schema, builtin};
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::{Encoding, List, ObjectRef, Reply, Status, Timestamp};
 use skiff_resources::column::Columns;
-use skiff_resources::{Resource, ResourceVersion, table};
+use skiff_resources::table::{self, Rows};
+use skiff_resources::{Resource, ResourceVersion};
 
-use super::body::{self, Body, GZIP_BYTES_MIN, Parts};
+use super::body::{self, Body, GZIP_BYTES_MIN, Generated, Parts};
 use super::encode;
+use super::listing::{Framing, Outline};
 use super::negotiate::{Format, Shape, no_such_shape};
 use super::request::RequestLine;
 
@@ -70,11 +76,11 @@ impl View {
     /// Writes a successful reply.
     pub fn reply(&self, reply: Reply) -> Result<EncodedResponse, Status> {
         match reply {
-            Reply::Object { object, created } => self.written(code(created), self.one(&object)?),
-            Reply::Tree { tree, created } => self.written(code(created), self.one_tree(&tree)?),
+            Reply::Object { object, created } => Ok(self.written(code(created), self.one(&object)?)),
+            Reply::Tree { tree, created } => Ok(self.written(code(created), self.one_tree(&tree)?)),
             Reply::Success(tree) => {
                 let code = tree.int("code").and_then(|code| u16::try_from(code).ok()).unwrap_or(200);
-                self.written(code, encode::status(&tree, self.format))
+                Ok(self.written(code, encode::status(&tree, self.format)))
             }
             Reply::List(list) => self.list(list),
             Reply::Accepted(reply) => Ok(EncodedResponse { code: 202, ..self.reply(*reply)? }),
@@ -93,10 +99,16 @@ impl View {
 
     /// One stored object, as a whole body.
     pub fn one(&self, object: &ObjectRef) -> Result<Bytes, Status> {
-        let plain = self.format.encoding == Encoding::Json && !self.format.pretty;
+        let json = object.bytes();
+        let is_compact = self.format.encoding == Encoding::Json && !self.format.pretty;
+        let is_own = || pick::text(&json, "kind") == Some(&*self.resource.kind);
         match self.format.shape {
-            Shape::Whole if plain && self.is_stored_version() => Ok(object.bytes()),
-            Shape::PartialObject if plain => Ok(partial(&object.bytes(), self.format.meta)),
+            Shape::Whole if is_compact && self.is_stored_version() => Ok(json),
+            Shape::Whole if self.is_stored_version() && is_own() => {
+                Ok(encode::from_json(json, self.item_schema(), self.format))
+            }
+            Shape::PartialObject => Ok(self.partial_body(&json)),
+            Shape::Table if is_own() => Ok(self.table_event(&self.rows(), &json, true)),
             _ => self.one_tree(&object.tree()),
         }
     }
@@ -107,157 +119,226 @@ impl View {
         let is_other = tree.text("kind") != self.resource.kind;
         match self.format.shape {
             Shape::Whole if is_other => Ok(encode::plain(tree, self.format)),
-            Shape::Whole => {
-                let tree = self.in_version(tree);
-                Ok(encode::object(&tree, self.schema_version(), self.format))
-            }
-            Shape::PartialObject => Ok(encode::plain(&self.partial(tree), self.format)),
+            Shape::Whole => Ok(encode::object(&self.in_version(tree), self.schema_version(), self.format)),
+            Shape::PartialObject => Ok(self.partial_body(&to_json(tree, None))),
             Shape::Table if is_other => {
-                Ok(encode::plain(&self.table_of(tree, &table::scale_columns(&self.resource)), self.format))
+                let columns = table::scale_columns(&self.resource);
+                let rows = Rows::new(self.resource.clone(), &columns);
+                Ok(self.table_of(&rows, &to_json(tree, None), table::definitions(&self.resource, &columns)))
             }
-            Shape::Table => Ok(encode::plain(&self.table_of(tree, self.columns()), self.format)),
+            Shape::Table => Ok(self.table_event(&self.rows(), &to_json(tree, None), true)),
             Shape::PartialList => Err(no_such_shape(&self.resource, Shape::PartialList)),
         }
     }
 
-    /// A Table for one watch event. Only the first includes the column definitions.
-    pub(crate) fn table_event(&self, tree: &Tree, first: bool) -> Bytes {
-        let mut table = self.table_of(tree, self.columns());
-        if !first {
-            table["columnDefinitions"] = Tree::Null;
-        }
-        encode::plain(&table, self.format)
+    /// Tells apart the forms of a stored object in protobuf that are the same for all requests.
+    pub(crate) fn protobuf_form(&self) -> Option<NonZeroU8> {
+        NonZeroU8::new(match (self.format.encoding, self.format.shape, self.format.meta) {
+            (Encoding::Protobuf, Shape::Whole, _) if self.is_stored_version() => 1,
+            (Encoding::Protobuf, Shape::PartialObject | Shape::PartialList, "v1") => 2,
+            _ => 0,
+        })
     }
 
-    fn list(&self, list: List) -> Result<EncodedResponse, Status> {
-        let mut meta = json!({"resourceVersion": list.revision.to_string()});
+    pub(crate) fn rows(&self) -> Rows {
+        Rows::new(self.resource.clone(), self.columns())
+    }
+
+    /// A Table of one object. In a watch, only the first has the column definitions.
+    pub(crate) fn table_event(&self, rows: &Rows, json: &[u8], is_first: bool) -> Bytes {
+        let definitions = if is_first { table::definitions(&self.resource, self.columns()) } else { Tree::Null };
+        self.table_of(rows, json, definitions)
+    }
+
+    fn table_of(&self, rows: &Rows, json: &[u8], definitions: Tree) -> Bytes {
+        let metadata = json!({"resourceVersion": pick::text(json, "metadata.resourceVersion").unwrap_or_default()});
+        let mut framing = Framing::text(self.meta_outline("Table", metadata, Some(definitions)), self.format, false);
+        let mut out = Vec::new();
+        framing.item(&mut out, |out| self.write_row(out, rows, json));
+        framing.end(&mut out);
+        out.into()
+    }
+
+    fn list(&self, mut list: List) -> Result<EncodedResponse, Status> {
+        let outline = self.outline(&list)?;
+        if self.format.encoding == Encoding::Protobuf {
+            return self.protobuf_list(&outline, list.items);
+        }
+
+        let (view, framing) = (self.clone(), Framing::text(outline, self.format, list.items.is_empty()));
+        Ok(match self.format.shape {
+            Shape::Table => {
+                if let Some(path) = self.resource.rules.row_order() {
+                    list.items.sort_by_cached_key(|object| pick(&object.bytes(), path)?.as_i64());
+                }
+                let rows = self.rows();
+                let write = move |out: &mut _, object: &ObjectRef| view.write_row(out, &rows, &object.bytes());
+                self.streamed(framing.around(list.items, write), None)
+            }
+            Shape::Whole if self.is_stored_version() => {
+                let omitted = self.type_members_len();
+                let len = framing.compact_len(list.items.iter().map(|object| object.bytes_len() - omitted));
+                let write = move |out: &mut Vec<u8>, object: &ObjectRef| {
+                    out.push(b'{');
+                    out.extend_from_slice(&object.bytes()[1 + omitted..]);
+                };
+                self.streamed(framing.around(list.items, write), len)
+            }
+            Shape::Whole => {
+                let write = move |out: &mut Vec<u8>, object: &ObjectRef| out.extend(view.converted_item(object));
+                self.streamed(framing.around(list.items, write), None)
+            }
+            Shape::PartialList | Shape::PartialObject => {
+                let write = move |out: &mut _, object: &ObjectRef| view.write_partial(out, &object.bytes());
+                self.streamed(framing.around(list.items, write), None)
+            }
+        })
+    }
+
+    /// An object that no such list has had before is encoded twice, first to learn its length.
+    fn protobuf_list(&self, outline: &Outline, items: Vec<ObjectRef>) -> Result<EncodedResponse, Status> {
+        let schema = match self.format.shape {
+            Shape::Whole => self.item_schema(),
+            _ => builtin().named("apimachinery.pkg.apis.meta.v1.ObjectMeta"),
+        };
+        let schema = schema.ok_or_else(|| Status::internal(format!("{} has no schema", self.resource.name)))?;
+        let (view, is_stored_version) = (self.clone(), self.is_stored_version());
+        let write = move |out: &mut Vec<u8>, object: &ObjectRef| {
+            let mut writer = Writer(std::mem::take(out));
+            match view.format.shape {
+                Shape::Whole if is_stored_version => protobuf::message(&mut writer, &object.bytes(), schema),
+                Shape::Whole => protobuf::message(&mut writer, &view.converted_item(object), schema),
+                _ => writer.message(1, |out| protobuf::message(out, &view.metadata_onward(&object.bytes()), schema)),
+            }
+            *out = writer.0;
+        };
+
+        let (form, mut scratch) = (self.protobuf_form(), Vec::new());
+        let lens = items.iter().map(|object| {
+            let mut measure = || {
+                scratch.clear();
+                write(&mut scratch, object);
+                scratch.len()
+            };
+            match form {
+                Some(form) => object.encoded_len(form, measure),
+                None => measure(),
+            }
+        });
+        let (framing, len) = Framing::protobuf(outline, lens);
+        drop(scratch);
+        Ok(self.streamed(framing.around(items, write), Some(len)))
+    }
+
+    fn outline(&self, list: &List) -> Result<Outline, Status> {
+        let mut metadata = json!({"resourceVersion": list.revision.to_string()});
         if list.revision.0 == 0 {
-            meta = json!({"resourceVersion": ""});
+            metadata = json!({"resourceVersion": ""});
         }
         // Lists of custom objects always have `continue`, even if it is empty.
         if !list.continue_token.is_empty() || self.resource.is_custom && self.format.shape == Shape::Whole {
-            meta["continue"] = list.continue_token.as_str().into();
+            metadata["continue"] = list.continue_token.as_str().into();
         }
         if let Some(remaining) = list.remaining {
-            meta["remainingItemCount"] = remaining.into();
+            metadata["remainingItemCount"] = remaining.into();
         }
-        let (kind, api_version) = match self.format.shape {
-            Shape::Whole => (self.resource.list_kind.to_string(), self.resource.api_version(&self.version)),
-            Shape::PartialObject => return Err(no_such_shape(&self.resource, Shape::PartialObject)),
-            Shape::PartialList => ("PartialObjectMetadataList".into(), format!("meta.k8s.io/{}", self.format.meta)),
-            Shape::Table => {
-                let row = |object: &ObjectRef| {
-                    let tree = object.tree();
-                    (self.resource.rules.row_order(&tree), self.row(&tree, self.columns()))
-                };
-                let mut rows: Vec<(i64, Tree)> = list.items.iter().map(row).collect();
-                rows.sort_by_key(|(order, _)| *order);
-                let mut table = self.table(meta, self.columns());
-                table["rows"] = rows.into_iter().map(|(_, row)| row).collect();
-                return self.written(200, encode::plain(&table, self.format));
+
+        match self.format.shape {
+            Shape::Whole => {
+                let (kind, api_version) =
+                    (self.resource.list_kind.to_string(), self.resource.api_version(&self.version));
+                Ok(Outline { kind, api_version, metadata, columns: None })
             }
-        };
-        if self.format.encoding == Encoding::Json && !self.format.pretty {
-            let head =
-                format!("{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{meta},\"items\":[");
-            return Ok(self.spliced(list.items, head));
+            Shape::PartialObject => Err(no_such_shape(&self.resource, Shape::PartialObject)),
+            Shape::PartialList => Ok(self.meta_outline("PartialObjectMetadataList", metadata, None)),
+            Shape::Table => {
+                Ok(self.meta_outline("Table", metadata, Some(table::definitions(&self.resource, self.columns()))))
+            }
         }
-        let items: Vec<Tree> = list.items.iter().map(|object| self.item_tree(object)).collect();
-        let tree = json!({"kind": kind, "apiVersion": api_version, "metadata": meta, "items": items});
-        self.written(200, encode::list(&tree, self.schema_version(), self.format))
     }
 
-    /// A streamed JSON list.
-    fn spliced(&self, items: Vec<ObjectRef>, head: String) -> EncodedResponse {
-        let exact = self.format.shape == Shape::Whole && self.is_stored_version();
-        let skip = if exact { self.item_prefix_len() } else { 0 };
-        let bytes = |object: &ObjectRef| if exact { object.bytes_len() - skip } else { 2_048 };
-        let commas = items.len().saturating_sub(1);
-        let len = (head.len() + items.iter().map(bytes).sum::<usize>() + commas + 3) as u64;
-        let gzip = self.gzip && len >= GZIP_BYTES_MIN;
-        let parts = ListParts {
-            view: self.clone(),
-            items: items.into_iter(),
-            head: Some(head),
-            skip,
-            exact,
-            first: true,
-            ended: false,
-        };
-        let body = if exact { body::spliced(parts, len, gzip) } else { body::unsized_splice(parts, gzip) };
-        EncodedResponse { code: 200, content_type: self.format.content_type().into(), gzip, body }
+    fn meta_outline(&self, kind: &str, metadata: Tree, columns: Option<Tree>) -> Outline {
+        Outline { kind: kind.into(), api_version: format!("meta.k8s.io/{}", self.format.meta), metadata, columns }
     }
 
     /// How many bytes of a stored object come before its `metadata`: items of upstream's own lists
     /// do not repeat kind and apiVersion.
-    fn item_prefix_len(&self) -> usize {
-        if self.resource.is_custom {
-            return 0;
+    fn type_members_len(&self) -> usize {
+        match self.resource.is_custom {
+            true => 0,
+            false => format!("\"kind\":\"{}\",\"apiVersion\":\"{}\",", self.resource.kind, self.resource.storage).len(),
         }
-        prefix(&self.resource).len()
     }
 
-    fn item_tree(&self, object: &ObjectRef) -> Tree {
-        let tree = object.tree();
-        if self.format.shape != Shape::Whole {
-            return self.partial(&tree);
+    /// The JSON of a list's item in another version than the stored one.
+    fn converted_item(&self, object: &ObjectRef) -> Bytes {
+        let mut tree = object.tree();
+        if let Cow::Owned(converted) = self.in_version(&tree) {
+            tree = converted;
         }
-        let mut tree = self.in_version(&tree).into_owned();
         if !self.resource.is_custom {
             tree.unset("kind");
             tree.unset("apiVersion");
         }
-        tree
+        encode::object(&tree, self.schema_version(), Format::JSON)
     }
 
-    /// The object's metadata. Upstream takes it before the conversion to `v1`, which adds a DaemonSet's template
-    /// generation annotation.
-    fn partial(&self, tree: &Tree) -> Tree {
+    fn write_row(&self, out: &mut Vec<u8>, rows: &Rows, stored: &[u8]) {
+        let shown = if self.resource.is_custom { self.json_in_version(stored) } else { stored.into() };
+        let row = to_json(&rows.row(&shown, self.now), None);
+        out.extend_from_slice(&row[..row.len() - "}".len()]);
+
+        out.extend_from_slice(b",\"object\":");
+        match self.include {
+            Include::Metadata => self.write_partial(out, stored),
+            Include::Object => out.extend_from_slice(&self.json_in_version(&shown)),
+            Include::None => out.extend_from_slice(b"null"),
+        }
+        out.push(b'}');
+    }
+
+    fn partial_body(&self, json: &[u8]) -> Bytes {
+        let mut partial = Vec::new();
+        self.write_partial(&mut partial, json);
+        let schema = builtin().named("apimachinery.pkg.apis.meta.v1.PartialObjectMetadata");
+        encode::from_json(partial.into(), schema, self.format)
+    }
+
+    fn write_partial(&self, out: &mut Vec<u8>, json: &[u8]) {
+        out.extend_from_slice(b"{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/");
+        out.extend_from_slice(self.format.meta.as_bytes());
+        out.extend_from_slice(b"\",\"metadata\":");
+        out.extend_from_slice(pick::first_value(&self.metadata_onward(json)));
+        out.push(b'}');
+    }
+
+    /// JSON that begins with the object's metadata. Upstream takes that before the conversion to `v1`, which adds a
+    /// DaemonSet's template generation annotation.
+    fn metadata_onward<'j>(&self, json: &'j [u8]) -> Cow<'j, [u8]> {
         const GENERATION: &str = "deprecated.daemonset.template.generation";
-        let mut partial = partial_tree(tree, self.format.meta);
-        if self.resource.name.as_str() == "daemonsets.apps"
-            && let Some(notes) = partial.at_mut("metadata.annotations").and_then(Tree::as_object_mut)
-        {
+        let onward = pick::from(json, "metadata").unwrap_or(b"{}");
+        if self.resource.name.as_str() != "daemonsets.apps" {
+            return onward.into();
+        }
+
+        let mut metadata = Fields::Whole.parse(onward);
+        if let Some(notes) = metadata.at_mut("annotations").and_then(Tree::as_object_mut) {
             notes.remove(GENERATION);
             if notes.is_empty() {
-                partial.unset("metadata.annotations");
+                metadata.unset("annotations");
             }
         }
-        partial
+        to_json(&metadata, None).into()
     }
 
-    fn columns(&self) -> &Columns {
-        &self.schema_version().columns
+    fn json_in_version<'j>(&self, json: &'j [u8]) -> Cow<'j, [u8]> {
+        match pick::text(json, "apiVersion") == Some(&self.resource.api_version(&self.version)) {
+            true => json.into(),
+            false => to_json(&self.in_version(&Fields::Whole.parse(json)), None).into(),
+        }
     }
 
-    /// The Table of one object.
-    fn table_of(&self, tree: &Tree, columns: &Columns) -> Tree {
-        let mut table = self.table(json!({"resourceVersion": tree.text("metadata.resourceVersion")}), columns);
-        table["rows"] = json!([self.row(tree, columns)]);
-        table
-    }
-
-    fn table(&self, metadata: Tree, columns: &Columns) -> Tree {
-        json!({
-            "kind": "Table",
-            "apiVersion": format!("meta.k8s.io/{}", self.format.meta),
-            "metadata": metadata,
-            "columnDefinitions": table::definitions(&self.resource, columns),
-            "rows": [],
-        })
-    }
-
-    fn row(&self, stored: &Tree, columns: &Columns) -> Tree {
-        let object = match self.include {
-            Include::Metadata => self.partial(stored),
-            Include::Object => self.in_version(stored).into_owned(),
-            Include::None => Tree::Null,
-        };
-        let shown = if self.resource.is_custom { self.in_version(stored) } else { std::borrow::Cow::Borrowed(stored) };
-        table::row(&self.resource, columns, &shown, object, self.now)
-    }
-
-    fn in_version<'t>(&self, tree: &'t Tree) -> std::borrow::Cow<'t, Tree> {
+    fn in_version<'t>(&self, tree: &'t Tree) -> Cow<'t, Tree> {
         encode::in_version(tree, &self.resource, &self.version)
     }
 
@@ -265,84 +346,31 @@ impl View {
         self.resource.storage == self.resource.api_version(&self.version)
     }
 
+    /// The schema of a built-in object in the request's version.
+    fn item_schema(&self) -> Option<Schema<'static>> {
+        builtin().kind(&self.resource.api_version(&self.version), &self.resource.kind)
+    }
+
+    fn columns(&self) -> &Columns {
+        &self.schema_version().columns
+    }
+
     fn schema_version(&self) -> &ResourceVersion {
         self.resource.version(&self.version).unwrap_or(&self.resource.versions[0])
     }
 
-    fn written(&self, code: u16, bytes: Bytes) -> Result<EncodedResponse, Status> {
+    fn streamed(&self, parts: impl Parts, len: Option<usize>) -> EncodedResponse {
+        let (body, gzip) = body::spliced(parts, len, self.gzip);
+        EncodedResponse { code: 200, content_type: self.format.content_type().into(), gzip, body }
+    }
+
+    fn written(&self, code: u16, bytes: Bytes) -> EncodedResponse {
         let gzip = self.gzip && bytes.len() as u64 >= GZIP_BYTES_MIN;
-        let len = bytes.len() as u64;
-        let body = if gzip { body::spliced(body::Whole(Some(bytes)), len, true) } else { body::full(bytes) };
-        Ok(EncodedResponse { code, content_type: self.format.content_type().into(), gzip, body })
+        let body = if gzip { body::unsized_splice(Generated(std::iter::once(bytes)), true) } else { body::full(bytes) };
+        EncodedResponse { code, content_type: self.format.content_type().into(), gzip, body }
     }
 }
 
 fn code(created: bool) -> u16 {
     if created { 201 } else { 200 }
-}
-
-/// The common prefix of the resource's stored objects, without the opening brace.
-fn prefix(resource: &Resource) -> String {
-    format!("\"kind\":\"{}\",\"apiVersion\":\"{}\",", resource.kind, resource.storage)
-}
-
-struct ListParts {
-    view: View,
-    items: std::vec::IntoIter<ObjectRef>,
-    head: Option<String>,
-    skip: usize,
-    exact: bool,
-    first: bool,
-    ended: bool,
-}
-
-impl Parts for ListParts {
-    fn next(&mut self, chunk: &mut BytesMut) -> bool {
-        if let Some(head) = self.head.take() {
-            chunk.put_slice(head.as_bytes());
-        }
-        let Some(object) = self.items.next() else {
-            if !std::mem::replace(&mut self.ended, true) {
-                chunk.put_slice(b"]}\n");
-            }
-            return false;
-        };
-        if !std::mem::replace(&mut self.first, false) {
-            chunk.put_u8(b',');
-        }
-        match (self.exact, self.skip) {
-            (true, 0) => chunk.put_slice(&object.bytes()),
-            (true, skip) => {
-                chunk.put_u8(b'{');
-                chunk.put_slice(&object.bytes()[skip + 1..]);
-            }
-            (false, _) if self.view.format.shape == Shape::Whole => {
-                let tree = self.view.item_tree(&object);
-                chunk.put_slice(&encode::object(&tree, self.view.schema_version(), Format::JSON));
-            }
-            (false, _) => chunk.put_slice(&partial(&object.bytes(), self.view.format.meta)),
-        }
-        true
-    }
-}
-
-/// An object's metadata alone, cut out of its JSON.
-fn partial(bytes: &[u8], meta: &str) -> Bytes {
-    #[derive(Deserialize)]
-    struct Envelope<'a> {
-        #[serde(borrow)]
-        metadata: Option<&'a RawValue>,
-    }
-    let metadata = serde_json::from_slice::<Envelope<'_>>(bytes).ok().and_then(|envelope| envelope.metadata);
-    let metadata = metadata.map_or("{}", RawValue::get);
-    format!("{{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/{meta}\",\"metadata\":{metadata}}}")
-        .into()
-}
-
-fn partial_tree(tree: &Tree, meta: &str) -> Tree {
-    json!({
-        "kind": "PartialObjectMetadata",
-        "apiVersion": format!("meta.k8s.io/{meta}"),
-        "metadata": tree.get("metadata").cloned().unwrap_or_else(|| json!({})),
-    })
 }

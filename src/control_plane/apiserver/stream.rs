@@ -9,9 +9,11 @@ use futures_util::stream::Fuse;
 use futures_util::{Stream, StreamExt};
 use http::header::{self, HeaderValue};
 
+use skiff_object::codec::json::to_json;
 use skiff_object::tree::{Tree, json};
 use skiff_object::{Call, Encoding, Event, ObjectRef, Revision, Status, Verb};
 use skiff_resources::Resource;
+use skiff_resources::table::Rows;
 use skiff_transport::listener::rarely;
 use skiff_transport::websocket;
 
@@ -76,15 +78,14 @@ pub fn watch(api: &Arc<Api>, mut context: RequestContext, resource: Arc<Resource
         body: Default::default(),
         user_agent: context.header(header::USER_AGENT).into(),
     };
-    let mut writer = Writer { view, columns_sent: false };
-    let api_clock = api.clone();
+    let mut writer = Writer { view, api: api.clone(), rows: None };
     let watching = api.flow.estimates().watching(&context.line);
     let events =
         InitializingWatch { events: api.watch_authorized(call, for_node.as_ref())?, seat: context.take_seat() };
     let frames = events.filter_map(move |event| {
         let _held = (&watching, &counted);
         if writer.view.format.shape == Shape::Table {
-            writer.view.now = api_clock.now();
+            writer.view.now = writer.api.now();
         }
         let frame = match &for_node {
             Some(whole) => whole.event(event),
@@ -152,7 +153,9 @@ impl<S: Stream<Item = Vec<u8>> + Unpin> Stream for Joined<S> {
 
 struct Writer {
     view: View,
-    columns_sent: bool,
+    api: Arc<Api>,
+    /// Set with the first Table, which has the column definitions.
+    rows: Option<Rows>,
 }
 
 impl Writer {
@@ -172,8 +175,11 @@ impl Writer {
     }
 
     fn of(&mut self, kind: &str, object: &ObjectRef) -> Vec<u8> {
-        let written = match self.view.format.shape {
-            Shape::Table => Ok(self.table(&object.tree())),
+        let written = match (self.view.format.shape, self.view.protobuf_form()) {
+            (Shape::Table, _) => Ok(self.table(&object.bytes())),
+            (Shape::Whole | Shape::PartialObject, Some(form)) => {
+                self.api.recent_events.get(object, form, || self.view.one(object))
+            }
             _ => self.view.one(object),
         };
         match written {
@@ -182,9 +188,9 @@ impl Writer {
         }
     }
 
-    fn table(&mut self, tree: &Tree) -> Bytes {
-        let first = !std::mem::replace(&mut self.columns_sent, true);
-        self.view.table_event(tree, first)
+    fn table(&mut self, json: &[u8]) -> Bytes {
+        let is_first = self.rows.is_none();
+        self.view.table_event(self.rows.get_or_insert_with(|| self.view.rows()), json, is_first)
     }
 
     fn error(&self, status: &Status) -> Vec<u8> {
@@ -211,7 +217,7 @@ impl Writer {
                 if initial_done && include == Include::None {
                     self.view.include = Include::Metadata;
                 }
-                let table = self.table(&tree);
+                let table = self.table(&to_json(&tree, None));
                 self.view.include = include;
                 table
             }

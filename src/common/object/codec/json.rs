@@ -35,47 +35,6 @@ pub fn to_json(tree: &Tree, schema: Option<Schema<'_>>) -> Vec<u8> {
     writer.out
 }
 
-/// Lays compact JSON out over lines, indented by two spaces, as `?pretty=true` asks for.
-pub fn indent(compact: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(compact.len() * 2);
-    let (mut depth, mut in_string, mut escaped) = (0, false, false);
-    let new_line = |out: &mut Vec<u8>, depth: usize| {
-        out.push(b'\n');
-        out.resize(out.len() + 2 * depth, b' ');
-    };
-    for (at, &byte) in compact.iter().enumerate() {
-        if in_string {
-            out.push(byte);
-            in_string = byte != b'"' || escaped;
-            escaped = byte == b'\\' && !escaped;
-            continue;
-        }
-        match byte {
-            b'"' => in_string = true,
-            b'}' | b']' => {
-                depth -= 1;
-                if !matches!(compact[at - 1], b'{' | b'[') {
-                    new_line(&mut out, depth);
-                }
-            }
-            _ => (),
-        }
-        out.push(byte);
-        match byte {
-            b'{' | b'[' => {
-                depth += 1;
-                if !matches!(compact.get(at + 1), Some(b'}' | b']')) {
-                    new_line(&mut out, depth);
-                }
-            }
-            b',' => new_line(&mut out, depth),
-            b':' => out.push(b' '),
-            _ => (),
-        }
-    }
-    out
-}
-
 /// Where the revision placeholder still has to be written.
 #[derive(Clone, Copy, PartialEq)]
 enum RevisionSlot {
@@ -345,9 +304,5 @@ mod tests {
         let text = br#"{"kind":"Deployment","metadata":{"name":"web","resourceVersion":"5"},"spec":{"selector":null,"template":{"metadata":{},"spec":{"containers":null}},"strategy":{}},"status":{}}"#;
         let tree = decode(text, schema).unwrap().tree;
         assert_eq!(to_json(&tree, Some(schema)), text);
-        assert_eq!(
-            indent(br#"{"a":[1,{"b":"x,\"y"}],"c":{},"d":[]}"#),
-            b"{\n  \"a\": [\n    1,\n    {\n      \"b\": \"x,\\\"y\"\n    }\n  ],\n  \"c\": {},\n  \"d\": []\n}"
-        );
     }
 }

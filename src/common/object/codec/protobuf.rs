@@ -3,21 +3,28 @@
 //! The bytes are those that upstream's generated code makes: fields in the order of their numbers,
 //! Go values without a pointer written even when they are zero, maps sorted by key.
 
+use super::super::pick;
 use super::super::quantity::Quantity;
 use super::super::schema::DecodeError;
 use super::super::schema::Schema;
 use super::super::tree::Tree;
+use super::json::to_json;
 
+mod layout;
 mod read;
 mod wire;
 mod write;
 
 use wire::Wire;
 
+pub(crate) use layout::Layouts;
 pub use wire::Writer;
+pub use write::message;
 
 /// The prefix of every encoded object.
 pub const MAGIC: &[u8; 4] = b"k8s\0";
+/// The number of the envelope's field that has the object.
+pub const ENVELOPE_OBJECT: u32 = 2;
 
 /// An object still in its envelope.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,7 +58,7 @@ impl<'a> Envelope<'a> {
                         }
                     }
                 }
-                (2, value) => envelope.raw = value.bytes()?,
+                (ENVELOPE_OBJECT, value) => envelope.raw = value.bytes()?,
                 _ => (),
             }
         }
@@ -72,17 +79,33 @@ impl<'a> Envelope<'a> {
 
 /// Writes an object in its envelope. Its kind is what `apiVersion` and `kind` in it say.
 pub fn encode(tree: &Tree, schema: Schema<'_>) -> Vec<u8> {
-    let text = |name: &str| tree.get(name).and_then(Tree::as_str).unwrap_or_default();
-    let mut out = Writer::default();
-    out.0.extend(MAGIC);
-    out.message(1, |meta| {
-        meta.bytes(1, text("apiVersion").as_bytes());
-        meta.bytes(2, text("kind").as_bytes());
-    });
-    out.message(2, |raw| write::message(raw, tree, schema));
-    out.bytes(3, b"");
-    out.bytes(4, b"");
+    transcode(&to_json(tree, None), schema)
+}
+
+/// As [`encode`], from the canonical JSON of an object.
+pub fn transcode(json: &[u8], schema: Schema<'_>) -> Vec<u8> {
+    let text = |name: &str| pick::text(json, name).unwrap_or_default();
+    let mut out = Writer(Vec::with_capacity(json.len()));
+    out.begin_envelope(text("apiVersion"), text("kind"));
+    out.message(ENVELOPE_OBJECT, |object| message(object, json, schema));
+    out.end_envelope();
     out.0
+}
+
+impl Writer {
+    /// Writes what stands before the field [`ENVELOPE_OBJECT`].
+    pub fn begin_envelope(&mut self, api_version: &str, kind: &str) {
+        self.0.extend(MAGIC);
+        self.message(1, |meta| {
+            meta.bytes(1, api_version.as_bytes());
+            meta.bytes(2, kind.as_bytes());
+        });
+    }
+
+    pub fn end_envelope(&mut self) {
+        self.bytes(3, b"");
+        self.bytes(4, b"");
+    }
 }
 
 /// Writes one event of a watch, whose object is already encoded; no envelope goes around it.

@@ -53,12 +53,6 @@ enum Step {
     Filter(Path, Option<(&'static str, Path)>),
 }
 
-/// The first value at `path` that is not `null`; `None` also if the path is invalid.
-pub fn first(path: &str, tree: &Tree) -> Option<Tree> {
-    let (path, mut budget) = (Path::parse(path).ok()?, COLUMN_VISITS_MAX);
-    path.find_from(vec![tree], false, &mut budget).ok()?.into_iter().find(|value| !value.is_null()).cloned()
-}
-
 impl Template {
     pub fn parse(mut text: &str) -> Result<Self> {
         Self::block(&mut text, 0)
@@ -110,7 +104,7 @@ impl Path {
         Self::parse(&format!(".{}", text.strip_prefix('.').unwrap_or(text)))
     }
 
-    fn parse(text: &str) -> Result<Self> {
+    pub fn parse(text: &str) -> Result<Self> {
         let text = text.trim();
         ensure!(text.matches('[').count() < NESTING_MAX, "the path is too long");
         if text.starts_with(['"', '\'']) {
@@ -142,6 +136,17 @@ impl Path {
             rest = after.trim_start();
         }
         Ok(Self(steps))
+    }
+
+    /// The first value at this path that is not `null`.
+    pub fn first<'a>(&'a self, root: &'a Tree) -> Option<&'a Tree> {
+        let mut budget = COLUMN_VISITS_MAX;
+        self.find_from(vec![root], false, &mut budget).ok()?.into_iter().find(|value| !value.is_null())
+    }
+
+    /// The plain fields with which the path begins. It looks at nothing outside the value that they lead to.
+    pub fn leading_fields(&self) -> impl Iterator<Item = &String> {
+        self.0.iter().map_while(|step| if let Step::Field(name) = step { Some(name) } else { None })
     }
 
     /// With `is_strict`, a missing field is an error.
@@ -306,6 +311,10 @@ fn remaining(budget: usize, visits: usize) -> Result<usize> {
 mod tests {
     use super::*;
     use crate::tree::json;
+
+    fn first(path: &str, tree: &Tree) -> Option<Tree> {
+        Path::parse(path).ok()?.first(tree).cloned()
+    }
 
     #[test]
     fn fields_indexes_escapes_and_filters_are_found() {

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use super::super::codec::protobuf::Layouts;
 use super::super::tree::Tree;
 
 /// A node's index in its [`Types`].
@@ -29,6 +30,7 @@ pub struct Types {
     pub kinds: HashMap<Name, NodeId>,
     /// Objects are written with their keys sorted, as upstream does for custom resources.
     pub sorted: bool,
+    pub(crate) layouts: Layouts,
 }
 
 /// A reference to a node in a [`Types`].

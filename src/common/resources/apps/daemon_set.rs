@@ -40,6 +40,10 @@ pub static DEF: ResourceDef = ResourceDef {
 pub struct DaemonSet;
 
 impl Rules for DaemonSet {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(crate::cells::WORKLOAD_FIELDS)
+    }
+
     fn default(&self, new: &mut Tree) {
         if at(new, "metadata.annotations").get(GENERATION).is_none() {
             set_template_generation(new, 0);

@@ -37,6 +37,10 @@ pub static DEF: ResourceDef = ResourceDef {
 pub struct Deployment;
 
 impl Rules for Deployment {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(crate::cells::WORKLOAD_FIELDS)
+    }
+
     fn default(&self, new: &mut Tree) {
         template::default(new, "spec.template");
         new.set_default("spec.replicas", 1);

@@ -35,6 +35,10 @@ pub static DEF: ResourceDef = ResourceDef {
 pub struct ReplicaSet;
 
 impl Rules for ReplicaSet {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(crate::cells::WORKLOAD_FIELDS)
+    }
+
     fn default(&self, new: &mut Tree) {
         template::default(new, "spec.template");
         new.set_default("spec.replicas", 1);

@@ -33,6 +33,10 @@ const MAX_UNAVAILABLE: &str = "spec.updateStrategy.rollingUpdate.maxUnavailable"
 pub struct StatefulSet;
 
 impl Rules for StatefulSet {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(crate::cells::WORKLOAD_FIELDS)
+    }
+
     fn default(&self, new: &mut Tree) {
         template::default(new, "spec.template");
         set_if_empty(new, "spec.podManagementPolicy", "OrderedReady");

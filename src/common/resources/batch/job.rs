@@ -60,6 +60,10 @@ fn duration(object: &Tree, now: Timestamp) -> Tree {
 pub struct Job;
 
 impl Rules for Job {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(crate::cells::WORKLOAD_FIELDS)
+    }
+
     fn default(&self, new: &mut Tree) {
         job_spec::default(new, "spec");
         job_spec::share_labels(new);

@@ -27,6 +27,10 @@ fn data_count(object: &Tree) -> Tree {
 pub struct ConfigMap;
 
 impl Rules for ConfigMap {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(&["data.*", "binaryData.*"])
+    }
+
     fn validate(&self, new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {
         if let Some(old) = old {
             check_immutable(new, old, &["data", "binaryData"], errors);

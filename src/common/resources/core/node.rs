@@ -24,6 +24,10 @@ pub static DEF: ResourceDef = ResourceDef {
 pub struct Node;
 
 impl Rules for Node {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(super::node_columns::FIELDS)
+    }
+
     fn default(&self, new: &mut Tree) {
         let single = new.text("spec.podCIDR").to_owned();
         let first = new.items("spec.podCIDRs").first().and_then(Tree::as_str).unwrap_or_default().to_owned();

@@ -19,6 +19,17 @@ pub static COLUMNS: &[Column] = &[
     Column::path_or("Container-Runtime", "status.nodeInfo.containerRuntimeVersion", "<unknown>").wide(),
 ];
 
+/// What the computed cells read.
+pub const FIELDS: &[&str] = &[
+    "metadata.labels",
+    "spec.unschedulable",
+    "status.addresses",
+    "status.conditions.status",
+    "status.conditions.type",
+    "status.nodeInfo.architecture",
+    "status.nodeInfo.kernelVersion",
+];
+
 fn status(node: &Tree) -> Tree {
     let ready = match condition(node, "Ready").map(|condition| condition.text("status")) {
         Some("True") => "Ready",

@@ -43,6 +43,10 @@ pub static DEF: ResourceDef = ResourceDef {
 pub struct Pod;
 
 impl Rules for Pod {
+    fn row_fields(&self) -> Option<&'static [&'static str]> {
+        Some(super::pod_columns::FIELDS)
+    }
+
     fn default(&self, pod: &mut Tree) {
         if !pod.at("spec").is_some_and(Tree::is_object) {
             pod.set("spec", json!({}));

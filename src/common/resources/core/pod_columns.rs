@@ -20,6 +20,31 @@ pub static COLUMNS: &[Column] = &[
     Column::with("Readiness Gates", readiness_gates).wide(),
 ];
 
+/// What the computed cells and the row condition read.
+pub const FIELDS: &[&str] = &[
+    "metadata.deletionTimestamp",
+    "spec.containers.*",
+    "spec.initContainers.name",
+    "spec.initContainers.restartPolicy",
+    "spec.readinessGates",
+    "status.conditions.reason",
+    "status.conditions.status",
+    "status.conditions.type",
+    "status.containerStatuses.lastState",
+    "status.containerStatuses.ready",
+    "status.containerStatuses.restartCount",
+    "status.containerStatuses.state",
+    "status.initContainerStatuses.lastState",
+    "status.initContainerStatuses.name",
+    "status.initContainerStatuses.ready",
+    "status.initContainerStatuses.restartCount",
+    "status.initContainerStatuses.started",
+    "status.initContainerStatuses.state",
+    "status.phase",
+    "status.podIPs",
+    "status.reason",
+];
+
 /// The row condition of completed pods, which clients may hide.
 pub fn row_conditions(pod: &Tree) -> Vec<Tree> {
     let (reason, message) = match pod.text("status.phase") {

@@ -46,8 +46,8 @@ impl Rules for FlowSchema {
         true
     }
 
-    fn row_order(&self, object: &Tree) -> i64 {
-        object.int("spec.matchingPrecedence").unwrap_or(0)
+    fn row_order(&self) -> Option<&'static str> {
+        Some("spec.matchingPrecedence")
     }
 
     fn validate(&self, new: &Tree, _old: Option<&Tree>, errors: &mut FieldErrors) {

@@ -4,16 +4,9 @@
 
 use std::collections::HashMap;
 use std::io::Read as _;
-use std::sync::Arc;
-use std::time::Duration;
-
-use parking_lot::Mutex;
-
-use skiff_base::service::Scope;
 
 use skiff_resources::descriptions::PACKED;
-/// How long the texts are kept after they were last needed.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+
 /// Provides the descriptions of `apiVersion`, `kind` and `metadata` for custom kinds and lists.
 pub const ANY_KIND: &str = "api.core.v1.Pod";
 
@@ -68,42 +61,6 @@ impl Descriptions {
     }
 }
 
-/// Caches the descriptions while they are in use.
-#[derive(Default)]
-pub struct DescriptionCache(Arc<Mutex<CachedDescriptions>>);
-
-#[derive(Default)]
-struct CachedDescriptions {
-    descriptions: Option<Arc<Descriptions>>,
-    was_asked: bool,
-}
-
-impl DescriptionCache {
-    /// Returns the descriptions. A task in `scope` evicts them later.
-    pub fn get(&self, scope: &Scope) -> Arc<Descriptions> {
-        let mut kept = self.0.lock();
-        kept.was_asked = true;
-        if let Some(descriptions) = &kept.descriptions {
-            return descriptions.clone();
-        }
-        let descriptions = Arc::new(Descriptions::unpack());
-        kept.descriptions = Some(descriptions.clone());
-        scope.supervise_with("descriptions", self.0.clone(), |cache| Box::pin(evict_when_unused(cache)));
-        descriptions
-    }
-}
-
-async fn evict_when_unused(cache: &Mutex<CachedDescriptions>) {
-    loop {
-        tokio::time::sleep(KEPT_FOR).await;
-        let mut kept = cache.lock();
-        if !std::mem::take(&mut kept.was_asked) {
-            kept.descriptions = None;
-            return;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,17 +91,5 @@ mod tests {
         assert!(means("api.core.v1.ConfigMapList", "kind").starts_with("Kind is a string value"));
         // Custom resources borrow it.
         assert!(means("api.core.v1.Pod", "metadata").starts_with("Standard object's metadata."));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_texts_are_forgotten_when_nobody_asks() {
-        let (cache, scope) = (DescriptionCache::default(), Scope::root("test"));
-        let weak = Arc::downgrade(&cache.get(&scope));
-        tokio::time::sleep(Duration::from_secs(59)).await;
-        cache.get(&scope);
-        tokio::time::sleep(Duration::from_secs(59)).await;
-        assert!(weak.upgrade().is_some());
-        tokio::time::sleep(Duration::from_secs(120)).await;
-        assert!(weak.upgrade().is_none());
     }
 }

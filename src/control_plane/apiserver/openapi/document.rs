@@ -61,15 +61,15 @@ impl Document {
             ),
         };
         let member = |(index, (name, value)): (usize, Entry)| {
-            format!("{}{}:{value}", if index == 0 { "" } else { "," }, Tree::from(name))
+            let [name, value] = [name.into(), value].map(|tree| serde_json::to_vec(&tree).expect("a tree is JSON"));
+            [if index == 0 { &b""[..] } else { b"," }, &name, b":", &value].concat()
         };
         let (paths, definitions) = self.entries();
-        once(head)
+        once(head.into())
             .chain(paths.enumerate().map(member))
-            .chain(once(middle.to_owned()))
+            .chain(once(middle.into()))
             .chain(definitions.enumerate().map(member))
-            .chain(once(tail))
-            .map(String::into_bytes)
+            .chain(once(tail.into()))
     }
 
     /// For v2 only.

@@ -1,8 +1,9 @@
 //! OpenAPI documents: what `kubectl explain`, client-side validation and code generators read.
 //!
-//! They are built on demand from the schema table, the registry and the descriptions, and are not cached. v3 has one
-//! document per group version; v2 has a single one.
+//! They are built on demand from the schema table, the registry and the descriptions, and are kept for a minute.
+//! v3 has one document per group version; v2 has a single one.
 
+mod cache;
 mod custom;
 mod definitions;
 mod descriptions;
@@ -21,7 +22,8 @@ use skiff_resources::{Group, Resource, ResourceVersion, SchemaRef, Served};
 
 use definitions::Definitions;
 
-pub use descriptions::{DescriptionCache, Descriptions};
+pub use cache::Cache;
+pub use descriptions::Descriptions;
 pub use serve::serve;
 
 /// Request and response kinds common to all group versions.

@@ -1,12 +1,15 @@
 //! OpenAPI documents over HTTP: hashes, caching and compression.
 
+use std::sync::Arc;
+
 use http::header::{self, HeaderValue};
 use http::{HeaderMap, StatusCode};
 
+use super::cache::Variant;
 use super::document::Document;
-use super::proto;
+use super::{Descriptions, proto};
 use crate::answer::{Answer, moved, write};
-use crate::body::{self, Generated};
+use crate::body::{self, Body, Generated};
 use crate::context::RequestContext;
 use crate::pipeline::Api;
 use crate::respond::EncodedResponse;
@@ -19,25 +22,35 @@ const YEAR_SECS: i64 = 365 * 24 * 3600;
 /// Answers a request for the document `name` below `/openapi/`; `None` if there is none.
 pub fn serve(api: &Api, context: &RequestContext, name: &str) -> Option<Answer> {
     let served = api.registry.load();
-    let texts = || api.descriptions.get(&api.scope);
+    let gzip = context.accepts_gzip();
+    let cached = |content_type, build: &dyn Fn(Arc<Descriptions>) -> Option<Body>| {
+        api.openapi.body(&api.scope, &served, Variant { name: name.to_owned(), content_type, gzip }, build)
+    };
+
     if name == "v2" {
-        let (document, hash) = (Document::v2(&served, texts()), super::hash_of_all(&served));
-        return Some(match accepts_protobuf(context) {
-            true => respond(context, &hash, proto::CONTENT_TYPE, document.protobuf()),
-            false => respond(context, &hash, JSON, document.json()),
-        });
+        let (hash, document) = (super::hash_of_all(&served), |texts| Document::v2(&served, texts));
+        return match accepts_protobuf(context) {
+            true => respond(context, &hash, proto::CONTENT_TYPE, || {
+                cached(proto::CONTENT_TYPE, &|texts| Some(body_of(document(texts).protobuf(), gzip)))
+            }),
+            false => {
+                respond(context, &hash, JSON, || cached(JSON, &|texts| Some(body_of(document(texts).json(), gzip))))
+            }
+        };
     }
     if name == "v3" {
         let index = super::index(&served).to_string().into_bytes();
-        return Some(respond(context, &super::digest([&index]), JSON, std::iter::once(index)));
+        return respond(context, &super::digest([&index]), JSON, || Some(body_of(std::iter::once(index), gzip)));
     }
+
     let name = name.strip_prefix("v3/")?;
     let hash = super::hash_of(&served, name)?;
     let asked = context.line.param("hash").filter(|asked| !asked.is_empty());
     if asked.is_some_and(|asked| asked != hash) {
         return Some(moved(&format!("/openapi/v3/{name}?hash={hash}")));
     }
-    let mut answer = respond(context, &hash, JSON, Document::v3(&served, texts(), name)?.json());
+    let build = |texts| Some(body_of(Document::v3(&served, texts, name)?.json(), gzip));
+    let mut answer = respond(context, &hash, JSON, || cached(JSON, &build))?;
     if asked.is_some() {
         keep_for_a_year(answer.headers_mut(), api.now());
     }
@@ -49,17 +62,21 @@ fn accepts_protobuf(context: &RequestContext) -> bool {
     accept.contains(proto::ACCEPTED) && !accept.contains(JSON)
 }
 
+fn body_of(parts: impl Iterator<Item = Vec<u8>> + Send + Unpin + 'static, gzip: bool) -> Body {
+    body::unsized_splice(Generated(parts), gzip)
+}
+
 /// Writes a document. Its hash is its ETag, so that clients fetch each only once.
 fn respond(
     context: &RequestContext,
     hash: &str,
     content_type: &'static str,
-    parts: impl Iterator<Item = Vec<u8>> + Send + Unpin + 'static,
-) -> Answer {
+    document: impl FnOnce() -> Option<Body>,
+) -> Option<Answer> {
     let etag = format!("\"{hash}\"");
     let is_known = context.header(header::IF_NONE_MATCH) == etag;
     let gzip = context.accepts_gzip() && !is_known;
-    let body = if is_known { body::full("") } else { body::unsized_splice(Generated(parts), gzip) };
+    let body = if is_known { body::full("") } else { document()? };
     let code = if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK }.as_u16();
     let mut answer = write(EncodedResponse { code, content_type: content_type.into(), gzip, body });
     let headers = answer.headers_mut();
@@ -67,7 +84,7 @@ fn respond(
     if let Ok(etag) = HeaderValue::from_str(&etag) {
         headers.insert(header::ETAG, etag);
     }
-    answer
+    Some(answer)
 }
 
 /// Safe because the hash in the URL changes with the document.

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioExecutor;
 use rustls_pki_types::ServerName;
@@ -36,7 +36,7 @@ impl RequestHandler for Filler {
 struct Pieces(usize);
 
 impl Parts for Pieces {
-    fn next(&mut self, chunk: &mut BytesMut) -> bool {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> bool {
         let len = self.0.min(1_000);
         self.0 -= len;
         chunk.resize(chunk.len() + len, b'x');

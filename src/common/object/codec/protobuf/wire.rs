@@ -2,6 +2,8 @@
 
 use super::super::super::schema::DecodeError;
 
+const VARINT_BYTES_MAX: usize = 10;
+
 /// A message being written.
 #[derive(Default)]
 pub struct Writer(pub Vec<u8>);
@@ -30,21 +32,46 @@ impl Writer {
     }
 
     pub fn bytes(&mut self, number: u32, value: &[u8]) {
-        self.tag(number, 2);
-        self.raw_varint(value.len() as u64);
+        self.head(number, value.len());
         self.0.extend(value);
     }
 
     /// Writes the output of `fill` as a nested message.
     pub fn message(&mut self, number: u32, fill: impl FnOnce(&mut Self)) {
-        self.tag(number, 2);
+        // The length is only known afterwards. For most messages it takes one byte.
+        self.head(number, 0);
         let start = self.0.len();
         fill(self);
-        // The length is only known now, so insert it in front. For most messages it is one byte.
-        let len = self.0.len() - start;
-        let mut prefix = Self::default();
-        prefix.raw_varint(len as u64);
-        self.0.splice(start..start, prefix.0);
+        self.set_len(start);
+    }
+
+    /// Begins a nested message whose `len` bytes follow.
+    pub fn head(&mut self, number: u32, len: usize) {
+        self.tag(number, 2);
+        self.raw_varint(len as u64);
+    }
+
+    /// The length of a field whose value has `len` bytes.
+    pub fn field_len(number: u32, len: usize) -> usize {
+        let varint_len = |value: u64| (value | 1).ilog2() as usize / 7 + 1;
+        varint_len(u64::from(number) << 3) + varint_len(len as u64) + len
+    }
+
+    /// Replaces the byte before `start` with the length of what follows it.
+    fn set_len(&mut self, start: usize) {
+        let end = self.0.len();
+        if let Ok(len @ ..0x80) = u8::try_from(end - start) {
+            self.0[start - 1] = len;
+            return;
+        }
+
+        self.raw_varint((end - start) as u64);
+        let mut prefix = [0; VARINT_BYTES_MAX];
+        let prefix = &mut prefix[..self.0.len() - end];
+        prefix.copy_from_slice(&self.0[end..]);
+        self.0.pop();
+        self.0.copy_within(start..end, start - 1 + prefix.len());
+        self.0[start - 1..][..prefix.len()].copy_from_slice(prefix);
     }
 }
 
