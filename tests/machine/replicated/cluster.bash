@@ -114,18 +114,19 @@ publish_binary() {
 # download MACHINE FILE PATH: plain HTTP spares the emulated processor the cipher of ssh.
 download() { on "$1" "curl -fsS --create-dirs -o $3.new http://$HOST:8001/$2; chmod 755 $3.new; mv $3.new $3"; }
 
-install_agent() {
+# install_skiff MACHINE ARGUMENTS
+install_skiff() {
   connect "$1"
   on "$1" 'command -v drbdsetup && command -v dmsetup' >/dev/null || vm "$1" unpack drbd-utils dmsetup
   download "$1" prepare.sh /usr/local/sbin/trial-prepare
   download "$1" skiff /root/skiff
   download "$1" image.tar /var/lib/skiff/agent/images/image.tar
-  on "$1" "trial-prepare install; SKIFF_INSTALL_WAIT_SECS=$WAIT_SECS ./skiff install agent --server $API --token $TOKEN ${AGENT_FLAGS:-}; sync" \
-    >"$D/logs/install$1.log"
+  on "$1" "trial-prepare install; SKIFF_INSTALL_WAIT_SECS=$WAIT_SECS ./skiff install $2 --token $TOKEN; sync" >"$D/logs/install$1.log"
 }
+install_agent() { install_skiff "$1" "agent --server $API ${AGENT_FLAGS:-}"; }
 
-# start_cluster BINARY AGENTS WRITER...: the machines get an image with what these writers need.
-start_cluster() {
+# start_machines BINARY COUNT WRITER...: the machines get an image with what these writers need.
+start_machines() {
   local number job jobs=()
   AGENTS=$2
   mkdir "$D"/{files,logs,rows}
@@ -148,10 +149,16 @@ start_cluster() {
   for number in 1 2 3; do outside ip address add 10.77.0.25$number/24 dev br0; done
   daemon judge python3 "$HERE/judge.py" "$D/rows" "$D/logs"
   daemon files python3 -m http.server --bind $HOST --directory "$D/files" 8001
-  join_servers
 
   for job in "${jobs[@]}"; do wait "$job"; done
   say "the machines have booted"
+}
+
+# start_cluster BINARY AGENTS WRITER...
+start_cluster() {
+  local number
+  start_machines "$@"
+  join_servers
   each install_agent
   for number in $(seq "$AGENTS"); do until_true holds_lease "$number"; done
 }
