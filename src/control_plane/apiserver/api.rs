@@ -13,6 +13,7 @@ use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::tokens::TokenKey;
 use skiff_store::{State, Store};
 
+use super::discovery_cache::DiscoveryCache;
 use super::recent_events::RecentEvents;
 use crate::admission::Admission;
 use crate::admission::policy::ProgramCache;
@@ -62,6 +63,7 @@ pub struct Api {
     pub flow: Flow,
     /// The audit log, if enabled. Set once at startup.
     pub audit: OnceLock<Arc<Audit>>,
+    pub(super) discovery: DiscoveryCache,
     pub(super) openapi: openapi::Cache,
     pub(super) recent_events: RecentEvents,
     pub(super) costly: CostlyRequests,
@@ -123,6 +125,7 @@ impl Api {
             started: PostStartHooks::default(),
             flow: Flow::new(seats, &metrics, store.clone(), clock.clone()),
             audit: OnceLock::new(),
+            discovery: DiscoveryCache::default(),
             openapi: openapi::Cache::default(),
             recent_events: RecentEvents::default(),
             costly: CostlyRequests::new(clock.clone()),

@@ -15,6 +15,7 @@ use skiff_object::tree::Tree;
 use super::answer::{Answer, text, write};
 use super::body;
 use super::context::RequestContext;
+use super::discovery_cache::{Document, Groups};
 use super::negotiate::{self, Format};
 use super::pipeline::Api;
 use super::pipeline::resolved_request::no_such_resource;
@@ -169,17 +170,12 @@ async fn discover(State(api): State<Arc<Api>>, context: RequestContext, body: Bo
     let accept = context.header(header::ACCEPT);
     let steps: Vec<&str> = context.line.path.trim_matches('/').split('/').collect();
     if let Some(version) = matches!(steps.as_slice(), ["api"] | ["apis"]).then(|| aggregated(accept)).flatten() {
-        let tree = if steps[0] == "api" {
-            discovery::aggregated_core(&served)
-        } else {
-            aggregate::discovery::with_aggregated(discovery::aggregated(&served), &remote)
-        };
+        let groups = if steps[0] == "api" { Groups::Core } else { Groups::Named };
+        let Document { json, etag } = api.discovery.get(groups, &served, &remote);
         let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
-        let mut answer = document(&tree, Format::JSON, &content_type);
-        let etag = format!("\"{}\"", hash(&tree));
-        if context.header(header::IF_NONE_MATCH) == etag {
-            answer = write(EncodedResponse { code: 304, content_type, gzip: false, body: body::full("") });
-        }
+        let is_known = context.header(header::IF_NONE_MATCH) == etag;
+        let (code, body) = if is_known { (304, body::full("")) } else { (200, body::full(json)) };
+        let mut answer = write(EncodedResponse { code, content_type, gzip: false, body });
         let headers = answer.headers_mut();
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("public"));
         headers.insert(header::VARY, HeaderValue::from_static("Accept"));
@@ -217,10 +213,4 @@ fn aggregated(accept: &str) -> Option<&'static str> {
             _ => None,
         })
         .flatten()
-}
-
-fn hash(tree: &Tree) -> String {
-    use sha2::Digest;
-    let digest = sha2::Sha256::digest(tree.to_string());
-    digest.iter().map(|byte| format!("{byte:02X}")).collect()
 }

@@ -21,6 +21,7 @@ pub mod crd;
 pub mod departure;
 mod dialer;
 mod discovery;
+mod discovery_cache;
 mod encode;
 mod endpoints;
 pub mod expiry;
