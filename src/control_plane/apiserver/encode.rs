@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use skiff_object::codec::indent::{Depths, indent};
+use skiff_object::codec::indent::{Depths, Indenter};
 use skiff_object::codec::{json, protobuf, yaml};
 use skiff_object::gvk::join_api_version;
 use skiff_object::pick::Fields;
@@ -37,7 +37,7 @@ pub fn from_json(json: Bytes, schema: Option<Schema<'_>>, format: Format) -> Byt
         (Encoding::Yaml, _) => in_yaml(&Fields::Whole.parse(&json)),
         (Encoding::Protobuf, Some(schema)) => protobuf::transcode(&json, schema).into(),
         _ if format.pretty => {
-            let mut indented = indent(&json);
+            let mut indented = Indenter::limited().whole(&json);
             indented.push(b'\n');
             indented.into()
         }

@@ -68,7 +68,7 @@ impl Framing {
             head.extend([b"\"", name.as_bytes(), b"\":", &to_json(value, None), b","].concat());
         }
         head.extend([b"\"", items.as_bytes(), b"\":["].concat());
-        let layout = if format.pretty { Layout::Indented(Indenter::default()) } else { Layout::Compact };
+        let layout = if format.pretty { Layout::Indented(Indenter::limited()) } else { Layout::Compact };
         Self { head, tail: b"]}\n".into(), layout, has_items: false }
     }
 

@@ -9,12 +9,12 @@ const INDENTATION_BYTES_MAX: usize = 4 << 20;
 const MEAN_DEPTH_MAX: usize = 16;
 
 /// Indents a document that arrives in pieces. No piece may end inside a string.
-#[derive(Default)]
 pub struct Indenter {
     depth: usize,
     /// The last byte opened a list or a map, which stays on one line if it is empty.
     has_opened: bool,
-    depths: Depths,
+    /// `None` if there is no limit.
+    depths: Option<Depths>,
 }
 
 /// How deep the lines of a document are.
@@ -24,13 +24,23 @@ pub struct Depths {
     sum: usize,
 }
 
+/// Indents a whole document, however deep it is.
 pub fn indent(compact: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(compact.len() * 2);
-    Indenter::default().write(&mut out, compact);
-    out
+    Indenter { depths: None, ..Indenter::limited() }.whole(compact)
 }
 
 impl Indenter {
+    /// Leaves the rest of the document compact once its depths [are excessive](Depths::are_excessive).
+    pub fn limited() -> Self {
+        Self { depth: 0, has_opened: false, depths: Some(Depths::default()) }
+    }
+
+    pub fn whole(mut self, compact: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(compact.len() * 2);
+        self.write(&mut out, compact);
+        out
+    }
+
     pub fn write(&mut self, out: &mut Vec<u8>, mut compact: &[u8]) {
         while let [byte, ..] = *compact {
             let closes = matches!(byte, b'}' | b']');
@@ -60,11 +70,13 @@ impl Indenter {
     }
 
     fn new_line(&mut self, out: &mut Vec<u8>) {
-        if !self.depths.are_excessive() {
-            self.depths.add_line(self.depth);
-            out.push(b'\n');
-            out.resize(out.len() + 2 * self.depth, b' ');
+        match &mut self.depths {
+            Some(depths) if depths.are_excessive() => return,
+            Some(depths) => depths.add_line(self.depth),
+            None => (),
         }
+        out.push(b'\n');
+        out.resize(out.len() + 2 * self.depth, b' ');
     }
 }
 
@@ -97,12 +109,19 @@ mod tests {
     #[test]
     fn a_document_in_pieces_is_indented_like_a_whole_one() {
         let pieces = [r#"{"a":["#, "1", ",", r#"{"b":"x,\"y"}"#, r#"],"c":{},"d":["#, "]}"];
-        let (mut indenter, mut out) = (Indenter::default(), Vec::new());
+        let (mut indenter, mut out) = (Indenter::limited(), Vec::new());
         pieces.iter().for_each(|piece| indenter.write(&mut out, piece.as_bytes()));
 
         let expected =
             "{\n  \"a\": [\n    1,\n    {\n      \"b\": \"x,\\\"y\"\n    }\n  ],\n  \"c\": {},\n  \"d\": []\n}";
         assert_eq!(out, expected.as_bytes());
         assert_eq!(indent(pieces.concat().as_bytes()), out);
+    }
+
+    #[test]
+    fn only_a_limited_indenter_gives_up_on_a_deep_document() {
+        let deep = ["[".repeat(100), "0,".repeat(50_000), "0".into(), "]".repeat(100)].concat();
+        assert!(Indenter::limited().whole(deep.as_bytes()).len() < 5 << 20);
+        assert!(indent(deep.as_bytes()).len() > 50_000 * 200);
     }
 }
