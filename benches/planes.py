@@ -3,7 +3,6 @@
 import contextlib
 import http.client
 import json
-import os
 import re
 import select
 import ssl
@@ -68,8 +67,8 @@ class Process:
 
     def cpu_secs(self) -> float:
         self.check()
-        fields = Path(f"/proc/{self.popen.pid}/stat").read_text().rpartition(")")[2].split()
-        return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
+        # The clock of another process, as clock_getcpuclockid names it. /proc has only hundredths of a second.
+        return time.clock_gettime(~self.popen.pid << 3 | 2)
 
     def memory_mib(self, field: str = "VmRSS") -> float:
         self.check()
@@ -188,9 +187,9 @@ class Upstream(Plane):
 
     watches = "upstream"
 
-    def __init__(self, root: Path, programs: str) -> None:
+    def __init__(self, root: Path, programs: str, flags: str = "") -> None:
         super().__init__(root)
-        self.programs = programs
+        self.programs, self.flags = programs, flags
 
     def start(self) -> None:
         tls = self.tls
@@ -200,7 +199,7 @@ class Upstream(Plane):
         server += f" --service-account-key-file={tls}/serving.crt --service-account-signing-key-file={tls}/serving.key"
         server += " --service-account-issuer=https://kubernetes.default.svc --service-cluster-ip-range=10.43.0.0/16"
         server += " --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction"
-        self.launch("kube-apiserver", server)
+        self.launch("kube-apiserver", f"{server} {self.flags}")
         urls = "--listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379"
         self.launch("etcd", f"--data-dir={self.folder}/etcd {urls} --listen-peer-urls=http://127.0.0.1:2380")
         self.until_serves("/readyz")
