@@ -4,13 +4,12 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 use skiff_resources::Served;
 
 use super::aggregate::{self, Table};
 use super::negotiate::Format;
-use super::{discovery, encode};
+use super::{discovery, encode, openapi};
 
 #[derive(Default)]
 pub struct DiscoveryCache([Mutex<Option<Kept>>; 2]);
@@ -54,8 +53,8 @@ fn document(groups: Groups, served: &Served, remote: &Table) -> Document {
         Groups::Named => aggregate::discovery::with_aggregated(discovery::aggregated(served), remote),
     };
     let json = encode::plain(&tree, Format::JSON);
-    let hash: String = Sha256::digest(&json).iter().map(|byte| format!("{byte:02X}")).collect();
-    Document { json, etag: format!("\"{hash}\"") }
+    let etag = format!("\"{}\"", openapi::digest([&json]));
+    Document { json, etag }
 }
 
 #[cfg(test)]

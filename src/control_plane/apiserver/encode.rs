@@ -148,6 +148,7 @@ mod tests {
         for format in [Format { pretty: true, ..Format::JSON }, Format { encoding: Encoding::Yaml, ..Format::JSON }] {
             let lines = |tree| in_encoding(&tree, None, format).iter().filter(|byte| **byte == b'\n').count();
             assert!(in_encoding(&nested(100, 100_000), None, format).len() < 5 << 20);
+            assert!(format.pretty || lines(nested(100, 30_000)) <= 1, "deep YAML is wholly compact");
             assert!(lines(nested(100, 100)) >= 100, "a small object is indented at any depth");
             assert!(lines(nested(10, 220_000)) >= 220_000, "and so is a large one of ordinary depth");
         }

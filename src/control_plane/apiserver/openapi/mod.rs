@@ -97,7 +97,7 @@ pub fn hash(group: &Group, version: &str) -> String {
     )
 }
 
-fn digest(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+pub fn digest(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let mut digest = Sha256::new();
     texts.into_iter().for_each(|text| digest.update(text));
     digest.finalize().iter().map(|byte| format!("{byte:02X}")).collect()
